@@ -66,7 +66,7 @@ endef
 run/smtp-cert.pem:
 	@$(call install,openssl)
 	mkdir -p run
-	umask 077; openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN=localhost \
+	umask 077; openssl req -x509 -newkey rsa:3072 -nodes -days 365 -subj /CN=localhost \
 	  -addext subjectAltName=DNS:localhost,DNS:localhost.localdomain,IP:127.0.0.1,IP:::1 \
 	  -keyout run/smtp-key.tmp -out run/smtp-cert.tmp 2>/dev/null
 	cat run/smtp-cert.tmp run/smtp-key.tmp > $@.tmp && chmod 600 $@.tmp

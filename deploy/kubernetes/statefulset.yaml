@@ -168,6 +168,9 @@ spec:
             - name: join
               mountPath: /join
               readOnly: true
+            - name: tls
+              mountPath: /secrets/tls
+              readOnly: true
       volumes:
         - name: run
           emptyDir: {}
@@ -178,6 +181,11 @@ spec:
         - name: join
           secret:
             secretName: convoy-join
+            optional: true
+            defaultMode: 0440
+        - name: tls
+          secret:
+            secretName: convoy-tls
             optional: true
             defaultMode: 0440
   volumeClaimTemplates:

@@ -47,7 +47,7 @@ kinds! {
     Sending {
         Warning: SourceListed, SourceBlocked, ProviderInTrouble, RefusalWave, BreakerTripped,
             MailStranded, SenderUnusual, PauseForgotten, SignaturesMissing, OutcomeUnknown,
-            ResultNotRecorded, MailFailing, SubmissionRefused;
+            ResultNotRecorded, MailFailing, SubmissionRefused, SmartHostUnverified;
     }
     Operations {
         Critical: AccountingBlocked, CertificateExpired;
@@ -179,7 +179,7 @@ mod tests {
             PreferredNodeUnknown WebhookFailing DkimRecordWrong SourceListed SourceBlocked \
             ProviderInTrouble RefusalWave BreakerTripped MailStranded SenderUnusual \
             PauseForgotten SignaturesMissing OutcomeUnknown ResultNotRecorded MailFailing \
-            SubmissionRefused \
+            SubmissionRefused SmartHostUnverified \
             AccountingBehind PipeFailing CertificateExpiring CertificateFaulty CertificateRefused \
             AcmeFailing SealingKeyNeeded SealingKeysDiffer BlocklistUnanswered NotificationFailing \
             DescriptorsShort FilterFailing PipeRowsLost WebhookBehind WebhookEventsDropped";

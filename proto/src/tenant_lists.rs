@@ -12,6 +12,22 @@ pub fn is_none(list: &[String]) -> bool {
     matches!(list, [only] if only == NONE)
 }
 
+/// The only item of a list that allows everything, even what other tenants have. An empty list
+/// allows only what no other tenant has.
+pub const ALL: &str = "*";
+
+/// Whether a list is [`ALL`].
+#[must_use]
+pub fn is_all(list: &[String]) -> bool {
+    matches!(list, [only] if only == ALL)
+}
+
+/// Whether a list allows only the items that it names.
+#[must_use]
+pub fn is_closed(list: &[String]) -> bool {
+    !list.is_empty() && !is_all(list)
+}
+
 /// Whether one of `patterns` matches `domain`, which is in lower-case ASCII. `*.example.com`
 /// matches all subdomains.
 #[must_use]
@@ -21,5 +37,5 @@ pub fn has_domain(patterns: &[String], domain: &str) -> bool {
         Some(suffix) => domain.ends_with(suffix) && domain.bytes().all(is_plain),
         None => pattern == domain,
     };
-    !is_none(patterns) && patterns.iter().any(matches)
+    !is_none(patterns) && !is_all(patterns) && patterns.iter().any(matches)
 }

@@ -21,7 +21,10 @@ class Kustomize(Kubernetes):
         kustomization["images"][0] |= {"newName": release.repository, "newTag": release.tag}
         (directory / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
         shared = (directory / "cluster.conf").read_text()
-        shared = re.sub(r"(?m)^<source [\d./]+>", f"<source {self.agent_network()}>", shared)
+        shared = re.sub(r"(?m)^<source 10/8>", f"<source {self.agent_network()}>", shared)
+        if "\n#<source 10." in shared:
+            shared += f"<source {self.agent_network()}>\n    always-allow-relaying yes\n"
+            shared += "    process-x-virtual-mta yes\n    process-x-job yes\n</source>\n"
         (directory / "cluster.conf").write_text(shared)
 
     def install(self, release: Release) -> None:

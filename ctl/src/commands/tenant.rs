@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn an_update_changes_only_the_named_settings() {
-        let line = "mtactl tenant update acme --sender-domains * --max-queued-bytes unlimited \
+        let line = "mtactl tenant update acme --sender-domains unassigned --max-queued-bytes unlimited \
                     --suppress-complaints no --vmtas a,b --vmtas c";
         let cli::Command::Tenant(Command::Update { settings, .. }) =
             Cli::read(line.split_whitespace()).unwrap().command

@@ -58,7 +58,7 @@ impl Certificate {
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
         parameters.not_before = epoch + Duration::from_secs(now.as_secs()) - BACKDATE;
         parameters.not_after = parameters.not_before + VALIDITY;
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let key = KeyPair::generate()?;
         Ok(Self { pem: parameters.self_signed(&key)?.pem(), key_pem: key.serialize_pem() })
     }
 }

@@ -155,9 +155,6 @@ fn submission_settings(password_hash: &str) -> String {
     add-date-header yes
 </source>
 
-# Recipients do not see the Bcc field that some applications leave in a message.
-remove-bcc-headers yes
-
 # Authenticated users may send to any domain. `mtactl user create NAME` adds another user.
 <source {{auth}}>
     always-allow-relaying yes

@@ -115,8 +115,14 @@ async fn all_nodes_skip_tls_for_a_broken_host_until_it_is_forgotten() -> Result<
         sink.address.port()
     );
     let cluster = bootstrap(&directory, 3, &shared).await?;
-    cluster.submit_to(0, "first@broken.example").await?;
-    sink.wait_for(1).await;
+    // The host is listed when one node has had three failures.
+    let mut sent = 0;
+    while cluster.json(0, &["tls", "broken"]).await?["host"][0].is_null() {
+        sent += 1;
+        ensure!(sent <= 7, "the host is not listed");
+        cluster.submit_to(0, "first@broken.example").await?;
+        sink.wait_for(sent).await;
+    }
     for by in 0..3 {
         let known = eventually("all nodes to list the broken host", async || {
             let known = cluster.json(by, &["tls", "broken"]).await.ok()?;
@@ -129,11 +135,12 @@ async fn all_nodes_skip_tls_for_a_broken_host_until_it_is_forgotten() -> Result<
         ensure!(host["reason"].as_str().is_some_and(|reason| !reason.is_empty()), "{known}");
         ensure!(host["since"].as_str() < host["until"].as_str(), "{known}");
     }
+    let failed = sink.handshakes_failed();
     for by in 0..3 {
         cluster.submit_to(by, &format!("user{by}@broken.example")).await?;
     }
-    sink.wait_for(4).await;
-    assert_eq!(sink.handshakes_failed(), 1, "another node attempted a handshake");
+    sink.wait_for(sent + 3).await;
+    assert_eq!(sink.handshakes_failed(), failed, "another node attempted a handshake");
 
     let said = cluster.mtactl(1, &["tls", "forget", "127.0.0.1"]).await?;
     ensure!(said.contains("1 host forgotten"), "{said}");
@@ -145,8 +152,8 @@ async fn all_nodes_skip_tls_for_a_broken_host_until_it_is_forgotten() -> Result<
         .await?;
     }
     cluster.submit_to(2, "again@broken.example").await?;
-    sink.wait_for(5).await;
-    assert_eq!(sink.handshakes_failed(), 2);
+    sink.wait_for(sent + 4).await;
+    ensure!(sent >= 2 && sink.handshakes_failed() > failed, "{sent} messages, {failed} failures");
 
     let lately = cluster.json(2, &["show", "tls", "broken.example"]).await?;
     let domain = &lately["domain"][0];
@@ -154,9 +161,11 @@ async fn all_nodes_skip_tls_for_a_broken_host_until_it_is_forgotten() -> Result<
     // nothing left to send.
     ensure!(domain["sessions"].as_u64() >= Some(5), "{lately}");
     assert_eq!((&domain["encrypted"], &domain["clear"]), (&Value::from(0), &domain["sessions"]));
-    assert_eq!(domain["inClear"]["handshake failed"], 2, "{lately}");
+    ensure!(domain["inClear"]["handshake failed"].as_u64() > Some(sent as u64), "{lately}");
     ensure!(domain["inClear"]["known to fail"].as_u64() >= Some(3), "{lately}");
-    assert_eq!(domain["failure"][0]["count"], 2, "{lately}");
+    let mut failures = domain["failure"].as_array().into_iter().flatten();
+    let counted = failures.find(|it| it["kind"] == "handshake failed").map(|it| &it["count"]);
+    assert_eq!(counted, Some(&domain["inClear"]["handshake failed"]), "{lately}");
     Ok(())
 }
 

@@ -54,8 +54,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread")]
 async fn options_are_set_by_every_tool_kept_by_other_changes_and_restored() -> Result<()> {
     let site = Site::start().await?;
-    let created = site.mtactl("tenant create open").await?;
-    ensure!(created.contains("all domains") && created.contains("all virtual MTAs"), "{created}");
+    ensure!(site.json("tenant create open").await?["warning"] == json!([]));
     let create = "tenant create acme --sender-domains none --vmtas none --max-suppressions 7 \
                   --bounce-domains Bounce.esp.example";
     ensure!(site.json(create).await?["warning"] == json!([]));

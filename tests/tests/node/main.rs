@@ -34,6 +34,7 @@ mod inbound_tls;
 mod incoming;
 mod init;
 mod interoperation;
+mod leaks;
 mod load;
 mod logging;
 mod mail_merge;

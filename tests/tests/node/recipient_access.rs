@@ -108,11 +108,11 @@ async fn the_role_monitor_sees_no_recipient_on_any_page_or_call() -> Result<()> 
     check_masked(&curl(&options, &[format!("{site}/command")]).await?)?;
     let operator = ["-H", "X-Forwarded-User: ann", "-H", "X-Forwarded-Groups: staff|ops"];
     for path in ["ui/listqueue", "queues?format=json", &format!("console/message?id={id}")] {
-        for options in [&operator[..], &[]] {
-            let page = curl(options, &[format!("{site}/{path}")]).await?;
-            ensure!(page.contains("lindqvist@"), "{options:?}: {page}");
-        }
+        let page = curl(&operator, &[format!("{site}/{path}")]).await?;
+        ensure!(page.contains("lindqvist@"), "{page}");
     }
+    // A client that `http-access` admits without a login has the role `monitor` too.
+    check_masked(&curl(&[], &pages(&site, id).await?).await?)?;
     check_calls(&node, grpc, id).await?;
     node.stop().await
 }

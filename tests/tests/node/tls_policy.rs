@@ -72,12 +72,7 @@ async fn opportunistic_tls_encrypts_if_possible_and_falls_back_to_plaintext_at_o
         transient.iter().all(|row| row["type"] == "d"),
         "the fallback to plaintext must happen within the same attempt"
     );
-    assert_eq!(broken.handshakes_failed(), 1);
-
-    // The failed handshake is remembered, so the next message to that host does not try TLS.
-    node.submit("again@broken.example", "").await?;
-    node.row("d", "again@broken.example").await?;
-    assert_eq!(broken.handshakes_failed(), 1);
+    assert_eq!(broken.handshakes_failed(), 2, "one for each size of ClientHello");
     node.stop().await
 }
 
@@ -180,9 +175,9 @@ async fn a_ca_file_turns_on_verification_of_chain_and_name() -> Result<()> {
     node.submit("user@tolerant.example", "").await?;
     let delivery = node.row("d", "user@tolerant.example").await?;
     ensure!(
-        delivery["dlvTlsProtocol"].is_empty(),
-        "TLS was used with an unverified server: {delivery:?}"
+        !delivery["dlvTlsProtocol"].is_empty(),
+        "plaintext was used with an unverified server: {delivery:?}"
     );
-    ensure!(!untrusted.messages()[0].encrypted, "the sink saw TLS");
+    ensure!(untrusted.messages()[0].encrypted, "the sink saw plaintext");
     node.stop().await
 }

@@ -48,6 +48,10 @@ const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 struct Rules(Arc<Config>);
 
 impl Policy for Rules {
+    fn is_local(&self, recipient: &Address) -> bool {
+        self.0.is_local_name(&recipient.domain_key())
+    }
+
     fn may_relay(&self, recipient: &Address, _: &SourceSettings) -> bool {
         self.0.relay_allowed(recipient.local(), &recipient.domain_key())
     }

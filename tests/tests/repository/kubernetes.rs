@@ -368,6 +368,15 @@ async fn helm_upgrades_run_a_new_job_and_restart_pods_only_for_node_settings() -
     Ok(())
 }
 
+#[test]
+fn with_kustomize_only_a_login_allows_relaying() -> Result<()> {
+    let text = std::fs::read_to_string(repository("deploy/kubernetes/cluster.conf"))?;
+    let config = Config::from_text(&text).ok().context("an invalid file")?;
+    let names: Vec<_> = config.relaying_sources().into_iter().map(|it| it.name).collect();
+    assert_eq!(names, ["{auth}"]);
+    Ok(())
+}
+
 #[tokio::test]
 async fn helm_and_kustomize_run_the_same_pods() -> Result<()> {
     let (chart, files) = (Objects::of_chart("convoy", &[]).await?, Objects::of_kustomize().await?);

@@ -87,10 +87,12 @@ pub(crate) enum Tenant {
 /// The settings of a tenant.
 #[derive(Args, Debug)]
 pub(crate) struct TenantSettings {
-    /// Domains that it may send from, separated by commas, or none; '*' allows all
+    /// Domains that it may send from, separated by commas, or none; '*' allows all, and
+    /// unassigned (the default) those that no other tenant has
     #[arg(long, value_name = "DOMAINS", value_delimiter = ',', value_parser = values::item)]
     pub(crate) sender_domains: Option<Vec<String>>,
-    /// Virtual MTAs and pools that it may use, separated by commas, or none; '*' allows all
+    /// Virtual MTAs and pools that it may use, separated by commas, or none; '*' allows all, and
+    /// unassigned (the default) those that no other tenant has
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = values::item)]
     pub(crate) vmtas: Option<Vec<String>>,
     /// Content filters that scan its mail, in order and separated by commas, or none

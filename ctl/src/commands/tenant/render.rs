@@ -3,7 +3,7 @@
 use convoy_proto::objects::{Rate, Tenant, TenantOptions, TenantReply};
 use serde_json::{Value, json};
 
-use super::values::{ALL, NO_FILTERS, UNLIMITED, choice, rate_text};
+use super::values::{NO_FILTERS, UNASSIGNED, UNLIMITED, choice, rate_text};
 use crate::format::{plain, time, time_zoned};
 use crate::output::CommandOutput;
 use crate::table::Columns;
@@ -143,7 +143,7 @@ const fn state(tenant: &Tenant) -> &'static str {
 }
 
 fn names(names: &[String]) -> String {
-    if names.is_empty() { ALL.to_owned() } else { names.join(",") }
+    if names.is_empty() { UNASSIGNED.to_owned() } else { names.join(",") }
 }
 
 fn or_none(names: &[String]) -> String {

@@ -9,6 +9,8 @@ use crate::error::Error;
 pub(super) const UNLIMITED: &str = "unlimited";
 /// The list that allows everything.
 pub(super) const ALL: &str = "*";
+/// Stands for an empty list, which allows what no other tenant has.
+pub(super) const UNASSIGNED: &str = "unassigned";
 /// Stands for an empty list of content filters.
 pub(super) const NO_FILTERS: &str = "none";
 
@@ -91,7 +93,8 @@ pub(super) fn filters(names: &[String]) -> Result<Vec<String>, Error> {
 /// The stored form of a list of allowed names, which is empty if all are allowed.
 pub(super) fn allowed(items: &[String]) -> Result<Vec<String>, Error> {
     match items {
-        [only] if only == ALL => Ok(Vec::new()),
+        [only] if only == UNASSIGNED => Ok(Vec::new()),
+        [_] => Ok(items.to_vec()),
         _ if items.iter().any(|item| item == ALL) => Err(Error::Local(format!(
             "'{ALL}' allows all, so it must be the only item of its list"
         ))),
@@ -183,7 +186,8 @@ mod tests {
     #[test]
     fn only_an_explicit_asterisk_allows_everything() {
         assert!(item(" ").is_err());
-        assert!(allowed(&["*".to_owned()]).unwrap().is_empty());
+        assert_eq!(allowed(&["*".to_owned()]).unwrap(), ["*"]);
+        assert!(allowed(&["unassigned".to_owned()]).unwrap().is_empty());
         assert!(allowed(&["*".to_owned(), "a.example".to_owned()]).is_err());
     }
 }

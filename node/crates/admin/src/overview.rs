@@ -174,6 +174,7 @@ fn shared_findings(ports: &Ports) -> Vec<proto::HealthFinding> {
     let sources = [
         of_listings,
         sending::stranded(ports),
+        sending::unverified_logins(ports),
         crate::config::references::findings(&directory(ports), &ports.runtime.config()),
         sending::paused_by_breakers(ports),
         sending::reported_by_breakers(ports),

@@ -387,6 +387,11 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// Hosts with broken TLS that only this node has recorded.
     fn broken_tls(&self) -> Vec<BrokenHost>;
 
+    /// The queues whose last attempt to log in met an unverified host, with the host and the fault.
+    fn unverified_logins(&self) -> Vec<(QueueName, String)> {
+        Vec::new()
+    }
+
     /// Clears the broken-TLS records for a host name or address, or all of them for `*`. Returns
     /// how many were cleared.
     fn forget_broken_tls<'a>(&'a self, word: &'a str) -> BoxFuture<'a, u64>;

@@ -190,7 +190,7 @@ impl Pages {
             return self.handle_command(asked, role, &config.server).await;
         }
         let token = (role >= command::REQUIRED_ROLE).then(|| self.token_for(asked, &config.server));
-        let replies = commands_post::replies_for(asked, &config.server);
+        let replies = commands_post::replies_for(asked, role, &config.server);
         match request::route(asked.uri.path(), asked.uri.query().unwrap_or_default()) {
             Route::Page(ask)
                 if replies == Replies::Removed
@@ -249,6 +249,7 @@ async fn render(
         (PageData::Domains(listed), Replies::Removed) => listed.remove_replies(),
         (PageData::Queues(listed), Replies::Redacted) => listed.rows.redact(),
         (PageData::Domains(listed), Replies::Redacted) => listed.rows.redact(),
+        (PageData::Cluster(status), Replies::Redacted) => status.redact(),
         _ => {}
     }
     if ask.form != ResponseFormat::Html {

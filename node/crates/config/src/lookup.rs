@@ -3,6 +3,7 @@
 mod next_hops;
 mod removed;
 mod replies;
+mod shared_queues;
 mod vmtas;
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,12 +14,11 @@ use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_message::outcome::Stage;
 use convoy_message::{Origin, RecordType};
 
-use crate::builder::domain::{domain_settings, limit_in_backoff};
+use crate::builder::domain::limit_in_backoff;
 use crate::builder::source::source_settings;
 use crate::diagnostic::did_you_mean;
 use crate::model::address_list::local_key;
 use crate::model::api::API_SOURCE;
-use crate::model::domain::DeliveryType;
 use crate::model::domain_keys::KeyMatch;
 use crate::model::logins::PasswordForms;
 use crate::model::pattern_list::PatternListInput;
@@ -32,7 +32,6 @@ use crate::settings::{
     Config, DomainSettings, ServerTls, SigningKey, SmtpUser, SourceHost, SourceSettings,
 };
 use crate::syntax::idn;
-use crate::syntax::network::literal_address;
 
 /// The source of authenticated users that have no `source` directive.
 pub(crate) const AUTH_SOURCE: &str = "{auth}";
@@ -278,12 +277,13 @@ impl Config {
     /// Whether the queue's directive `name`, an identity or its fallback, is `sender-or-from`.
     #[must_use]
     pub fn prefers_sender_identity(&self, queue: &QueueName, name: &str) -> bool {
-        let text = self.rules.domains.view(&queue.domain, &queue.vmta).text(name);
+        let text = self.view(&queue.domain, &queue.vmta).text(name);
         text.is_some_and(|text| text.eq_ignore_ascii_case("sender-or-from"))
     }
 
     /// The settings of the queue `domain/vmta`, merged from the virtual MTA's `<domain>` sections,
-    /// its pool's, and the global ones.
+    /// its pool's, and the global ones. A domain that has a queue of its own only because of its
+    /// settings inherits the others from its shared queue.
     #[must_use]
     pub fn queue(&self, domain: &str, vmta: &str) -> Arc<DomainSettings> {
         if sends_nothing(domain) {
@@ -293,33 +293,39 @@ impl Config {
                 None => &self.rules.pseudo_queue,
             });
         }
-        self.rules.domains.settings(domain, vmta, domain_settings)
+        self.settings_over(domain, &self.shared_domains(domain, vmta), vmta)
     }
 
     /// Given the directive of a normal-mode limit, returns the directive that applies to the queue
     /// in back-off mode.
     #[must_use]
     pub fn limit_in_backoff<'n>(&self, queue: &QueueName, normal: &'n str) -> &'n str {
-        limit_in_backoff(&self.rules.domains.view(&queue.domain, &queue.vmta), normal)
+        limit_in_backoff(&self.view(&queue.domain, &queue.vmta), normal)
     }
 
-    /// The domain of the queue that receives mail for a recipient domain: the value of `queue-to`
-    /// if it is set, otherwise the recipient domain itself. The result is in lower case.
-    #[must_use]
-    pub fn queue_domain(&self, domain: &str, vmta: &str) -> String {
-        let own = idn::key(domain);
-        if !self.rules.has_redirections {
-            return own;
-        }
-        let target = self.rules.domains.view(&own, vmta).text("queue-to");
-        target.map_or(own, |target| idn::key(&target))
-    }
-
-    /// Whether any client may send to this recipient (`relay-domain`, `relay-address`, or a name of
-    /// this host).
+    /// Whether any client may send to this recipient: by `relay-domain`, `relay-address` or a
+    /// processor, or at a name of this host if it has a destination there.
     #[must_use]
     pub fn relay_allowed(&self, local: &str, domain: &str) -> bool {
+        let has_destination = |vmta: &str| {
+            let view = self.rules.domains.view(domain, vmta);
+            let is_routed = |name| view.text(name).is_some() && !view.is_general(name);
+            view.text("type").is_some_and(|kind| kind != "smtp")
+                || ["smtp-hosts", "queue-to"].into_iter().any(is_routed)
+        };
         self.rules.relay.contains(local, domain)
+            || self.is_local_name(domain)
+                && (local_key(local).eq_ignore_ascii_case("postmaster")
+                    || !self.forwarded(local, domain).is_empty()
+                    || has_destination(DEFAULT_VMTA)
+                    || self.vmta_index.with_own_routes.iter().any(|vmta| has_destination(vmta)))
+    }
+
+    /// Whether `host-name` has this domain.
+    #[must_use]
+    pub fn is_local_name(&self, domain: &str) -> bool {
+        let domain = idn::key(domain);
+        self.server.local_names.iter().any(|name| idn::key(name) == domain)
     }
 
     /// The envelope sender after the virtual MTA's `rewrite-list` is applied; `None` if it is
@@ -384,6 +390,13 @@ impl Config {
     #[must_use]
     pub fn accounting_headers(&self, kind: RecordType) -> &[String] {
         self.rules.headers.get(&kind).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether an accounting file records the metadata of HTTP requests.
+    #[must_use]
+    pub fn records_metadata(&self) -> bool {
+        let field = convoy_message::annotation::METADATA_FIELD;
+        self.rules.headers.values().flatten().any(|name| name.eq_ignore_ascii_case(field))
     }
 
     /// Whether delivery determines the DMARC alignment of the mail that it sends.
@@ -452,20 +465,6 @@ impl Config {
     pub fn holds_warm_up(&self, cold: &QueueName) -> bool {
         let holds = |warm: &String| self.queue(&cold.domain, warm).holds_warm_up_when_throttled;
         self.warmer_than(&cold.vmta).into_iter().any(holds)
-    }
-
-    /// Whether the queue's mail may move to a rollup queue, depending on the domain's MX hosts.
-    #[must_use]
-    pub fn may_roll_up(&self, domain: &str, vmta: &str) -> bool {
-        if self.rollups.is_empty() || is_rollup(domain) || literal_address(domain).is_some() {
-            return false;
-        }
-        // The global sections decide for most virtual MTAs, whose settings need not be built.
-        let vmta = if self.vmta_index.with_own_routes.contains(vmta) { vmta } else { "" };
-        let settings = self.queue(domain, vmta);
-        !settings.disable_mx_rollup
-            && settings.smtp_hosts.is_empty()
-            && settings.delivery_type == DeliveryType::Smtp
     }
 
     /// Whether one transaction of the queue with this domain may have recipients of several

@@ -1,4 +1,5 @@
-//! The effective settings: validated, typed and immutable. A reload creates a new [`Config`].
+//! The effective settings: validated, typed and immutable, except that an MX lookup can tell a domain
+//! whose settings it inherits. A reload creates a new [`Config`].
 //!
 //! Field names follow the directives, and units are in the types. The meaning of each directive is
 //! documented in the directive table and not repeated here.

@@ -25,7 +25,7 @@ impl Config {
         domain: &str,
         vmta: &str,
     ) -> Vec<(String, String, Option<Position>)> {
-        let view = self.rules.domains.view(domain, vmta);
+        let view = self.view(domain, vmta);
         let mut shown: Vec<_> = table::all()
             .filter(|row| is_shown(row))
             .map(|row| {

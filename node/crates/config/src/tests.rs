@@ -17,6 +17,7 @@ mod samples;
 mod saved_files;
 mod secrets;
 mod selection;
+mod shared_queues;
 mod signing;
 mod syntax;
 mod warm_up;

@@ -40,10 +40,8 @@ impl Context {
 
     async fn call<Q, R>(&self, call: Call<Q, R>, message: Q, limit: Duration) -> Result<R, Status> {
         let services = Arc::clone(&self.shared.services);
-        let is_by_address = self.visitor.session.is_none() && !self.visitor.is_of_proxy;
         let client = Client::new(services, self.visitor.name.clone(), self.visitor.role)
-            .with_key(self.visitor.key.clone())
-            .seeing_recipients(is_by_address);
+            .with_key(self.visitor.key.clone());
         let reply = timeout(limit, Box::pin(client.call(call, message))).await;
         let reply = reply.unwrap_or_else(|_| Err(timed_out(limit)));
         let is_denied = reply.as_ref().is_err_and(|it| it.code() == Code::PermissionDenied);

@@ -216,7 +216,10 @@ impl Destination {
     fn refresh(&mut self) {
         let new = QueueContext::load(Arc::clone(&self.queue.shared), self.queue.name.clone());
         let old = std::mem::replace(&mut self.queue, Arc::clone(&new));
-        if !Arc::ptr_eq(&new.config, &old.config) || (old.in_backoff && !new.in_backoff) {
+        if !Arc::ptr_eq(&new.config, &old.config)
+            || (old.in_backoff && !new.in_backoff)
+            || new.shared_queues != old.shared_queues
+        {
             // A session keeps the configuration and the rates with which it started.
             self.sessions.retire();
         }
@@ -318,6 +321,7 @@ impl Destination {
         if let Some(lookup) = self.rollup.look_up(&self.queue, &self.lanes) {
             self.spawn(ctx, lookup, |this, lookup, ctx| {
                 match this.rollup.found(&this.queue, lookup, this.sessions.working() > 0) {
+                    Found::Nothing if this.queue.has_other_shared_queues() => this.refresh(),
                     Found::Nothing => {}
                     Found::Rollup(rollup) => {
                         this.sessions.close_idle(Duration::ZERO);

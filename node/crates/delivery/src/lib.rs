@@ -514,6 +514,13 @@ impl Delivery {
         self.shared.tls.broken_hosts.own()
     }
 
+    /// The queues whose last attempt to log in met an unverified host, with the host and the fault.
+    #[must_use]
+    pub fn unverified_logins(&self) -> Vec<(QueueName, String)> {
+        let mut known = self.shared.tls.unverified_logins.lock();
+        known.iter_mut().map(|(queue, text)| (queue.clone(), text.clone())).collect()
+    }
+
     /// Removes this node's own broken-TLS entries for a host name or address (`*` for all). Returns
     /// how many were removed.
     pub async fn forget_broken_tls(&self, word: &str) -> u64 {

@@ -84,8 +84,8 @@ pub(crate) async fn next_hops(
     let settings = config.queue(&queue.domain, &queue.vmta);
     let only = source.map(|address| SourceHost { address, host_name: None, way: None });
     let (resolver, sources) = (shared.routing.resolver.as_ref(), only.as_slice());
-    let route =
-        plan::plan(resolver, &config, &settings, &queue.domain, sources, AwaitedLookups::ForAll);
+    let domain = config.mx_domain(&queue.domain, &queue.vmta);
+    let route = plan::plan(resolver, &config, &settings, &domain, sources, AwaitedLookups::ForAll);
     let route = route.await.map_err(|no_route| no_route.error.to_string())?;
     let with_local = |to: Candidate| {
         let local = source.or_else(|| default_source(to.address));
@@ -101,11 +101,12 @@ pub(crate) async fn check_queue(shared: &SharedContext, queue: &QueueName) -> Re
     let config = shared.config.load_full();
     let settings = config.queue(&queue.domain, &queue.vmta);
     let sources = plan::sources(&config, &queue.vmta).ok_or("no such virtual MTA")?;
+    let domain = config.mx_domain(&queue.domain, &queue.vmta);
     let route = plan::plan(
         &*routing.resolver,
         &config,
         &settings,
-        &queue.domain,
+        &domain,
         sources,
         AwaitedLookups::ForAll,
     );
@@ -413,8 +414,8 @@ impl ProbeSession<'_> {
         let failed = policy::Event::HandshakeFailed;
         let (tls, settings) = (&self.prober.shared.tls, &self.prober.settings.tls);
         let host = &self.prober.probe.candidate.host;
-        let post_quantum = tls.post_quantum.settings(settings, host, monotonic());
-        let connector = match tls.connectors.get(post_quantum.as_ref().unwrap_or(settings)) {
+        let (settings, has_share) = tls.post_quantum.settings(settings, host, monotonic());
+        let connector = match tls.connectors.get(&settings) {
             Ok(connector) => connector,
             Err(error) => return self.decide(failed, &error.to_string()).await,
         };
@@ -434,7 +435,7 @@ impl ProbeSession<'_> {
             Ok(Err(failure)) => (failure.error.event(), failure.to_string()),
             Err(_) => (failed, "the TLS handshake timed out".to_owned()),
         };
-        if post_quantum.is_some() && event == failed {
+        if has_share && event == failed {
             tls.post_quantum.failed(host, monotonic());
             let text = "the post-quantum key share may be the cause; the next attempt omits it";
             self.prober.fact(text.to_owned()).await;

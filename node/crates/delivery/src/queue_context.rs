@@ -19,7 +19,7 @@ use self::reroute::{RerouteTarget, resolve_reroute};
 use crate::backoff::EffectiveSettings;
 use crate::context::SharedContext;
 use crate::messages::Batch;
-use crate::queue_limits::QueueLimits;
+use crate::queue_limits::{QueueLimits, SharedQueue, SourceLimits};
 use crate::schedule::memory::QueueMemory;
 
 pub(crate) struct QueueContext {
@@ -31,6 +31,10 @@ pub(crate) struct QueueContext {
     pub(crate) in_backoff: bool,
     /// When back-off mode ends, if it has an end.
     pub(crate) mode_until: Option<Timestamp>,
+    /// The domain whose MX hosts get the mail, unless the queue is a rollup.
+    pub(crate) mx_domain: String,
+    /// The queues whose settings this one inherits.
+    pub(crate) shared_queues: Vec<SharedQueue>,
     pub(crate) limits: QueueLimits,
     /// The pattern that pauses the queue.
     pub(crate) paused_by: Option<String>,
@@ -40,10 +44,19 @@ pub(crate) struct QueueContext {
     pub(crate) permanent_targets: Vec<String>,
 }
 
+fn shared_queues(shared: &SharedContext, config: &Config, name: &QueueName) -> Vec<SharedQueue> {
+    let with_settings = |queue| {
+        let now = shared.backoff.effective_settings(config, &queue, Timestamp::now());
+        (queue, (!now.in_backoff).then_some(now.settings))
+    };
+    config.shared_queues(name).into_iter().map(with_settings).collect()
+}
+
 impl QueueContext {
     pub(crate) fn load(shared: Arc<SharedContext>, name: QueueName) -> Arc<Self> {
         let (config, now) = (shared.config.load_full(), Timestamp::now());
         let in_force = |queue: &QueueName| shared.backoff.effective_settings(&config, queue, now);
+        let shared_queues = shared_queues(&shared, &config, &name);
         let EffectiveSettings { settings, in_backoff, until: mode_until } = in_force(&name);
         let targets = |next: &dyn Fn(&QueueName) -> Arc<DomainSettings>| {
             let resolve = |_| resolve_reroute(&config, &name, |it| next(it).reroute_to.clone());
@@ -63,7 +76,12 @@ impl QueueContext {
             reroute_targets: targets(&|queue| in_force(queue).settings),
             permanent_targets: targets(&|queue| config.queue(&queue.domain, &queue.vmta)),
             paused_by: pauses.paused_by(&name).map(ToString::to_string),
-            limits: QueueLimits::new(&config, &settings, &name),
+            limits: QueueLimits::new(
+                &config,
+                &SourceLimits::new(&settings, &name).sharing(&shared_queues),
+            ),
+            mx_domain: config.mx_domain(&name.domain, &name.vmta),
+            shared_queues,
             shared,
             name,
             config,
@@ -71,6 +89,11 @@ impl QueueContext {
             in_backoff,
             mode_until,
         })
+    }
+
+    /// Whether the queue has joined or left a rollup, or a shared queue has changed its mode.
+    pub(crate) fn has_other_shared_queues(&self) -> bool {
+        shared_queues(&self.shared, &self.config, &self.name) != self.shared_queues
     }
 
     /// The path of the queue's mail, as the holds see it.

@@ -3,6 +3,7 @@
 pub(crate) mod narrow;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use convoy_base::id::QueueName;
 use convoy_config::settings::{DeliveryType, PerSource, Rate};
@@ -32,41 +33,50 @@ pub(crate) struct QueueLimits {
     pub(crate) needs_sizes: bool,
 }
 
+/// A queue whose limits another queue shares, with its settings. It has none in back-off mode, whose
+/// limits are its own.
+pub(crate) type SharedQueue = (QueueName, Option<Arc<DomainSettings>>);
+
 impl QueueLimits {
-    pub(crate) fn new(config: &Config, settings: &DomainSettings, queue: &QueueName) -> Self {
+    pub(crate) fn new(config: &Config, of_sources: &SourceLimits<'_>) -> Self {
+        let SourceLimits { settings, queue, .. } = *of_sources;
         // A pseudo-queue (one for suppressed, malformed or scheduled mail) sends nothing, so it is
         // not charged to its virtual MTA's limits.
         let sends = settings.delivery_type != DeliveryType::Aside;
         let vmta = config.vmtas.get(&queue.vmta).filter(|_| sends);
-        let of_queue = |directive| LimitKey::of_queue(directive, queue);
+        let rates = |directive, rate: fn(&DomainSettings) -> Option<Rate>| {
+            let key = |queue: &QueueName| LimitKey::of_queue(directive, queue);
+            of_sources
+                .with_shared(|it, queue| rate(it).map(|rate| LimitSpec::events(key(queue), rate)))
+        };
         let of_vmta = |directive| LimitKey::of_vmta(directive, &queue.vmta);
-        let places =
-            settings.max_smtp_out.map(|n| LimitSpec::connections(of_queue("max-smtp-out"), n));
+        let places = of_sources.with_shared(|it, queue| {
+            Some(LimitSpec::connections(
+                LimitKey::of_queue("max-smtp-out", queue),
+                it.max_smtp_out?,
+            ))
+        });
         let all = vmta.and_then(|vmta| vmta.max_smtp_out);
         let all = all.map(|n| LimitSpec::connections(of_vmta("max-smtp-out"), n));
-        let connects = settings.max_connect_rate;
-        let connects = connects.map(|r| LimitSpec::events(of_queue("max-connect-rate"), r));
-        let interval = settings.smtp_out_rampup_interval;
-        let one = Rate { events: 1, period: interval };
-        let rampup = || LimitSpec::events(of_queue("smtp-out-rampup-interval"), one);
-        let rampup = (!interval.is_zero()).then(rampup);
-        let messages =
-            settings.max_msg_rate.map(|r| LimitSpec::events(of_queue("max-msg-rate"), r));
+        let connects = rates("max-connect-rate", |it| it.max_connect_rate);
+        let rampup = rates("smtp-out-rampup-interval", |it| {
+            let period = it.smtp_out_rampup_interval;
+            (!period.is_zero()).then_some(Rate { events: 1, period })
+        });
+        let messages = rates("max-msg-rate", |it| it.max_msg_rate);
         let mails = vmta.and_then(|vmta| vmta.max_smtp_msg_rate);
         let mails = mails.map(|rate| LimitSpec::events(of_vmta("max-smtp-msg-rate"), rate));
         let messages: Vec<_> = messages.into_iter().chain(mails).collect();
-        let of_sources = SourceLimits::new(settings, queue);
         let steps = messages.iter().map(LimitSpec::burst).chain(of_sources.bursts());
         let step = steps.fold(u64::from(settings.max_rcpt_per_transaction.max(1)), u64::min);
-        let volume = settings.max_data_volume_rate;
-        let volume = volume.map(|rate| LimitSpec::events(of_queue("max-data-volume-rate"), rate));
+        let volume = rates("max-data-volume-rate", |it| it.max_data_volume_rate);
         let bytes = vmta.and_then(|vmta| vmta.max_smtp_data_volume_rate);
         let bytes = bytes.map(|rate| LimitSpec::events(of_vmta("max-smtp-data-volume-rate"), rate));
         let volumes: Vec<_> = volume.into_iter().chain(bytes).collect();
-        let at_once = connects.clone().filter(|_| !of_sources.any());
+        let at_once = if of_sources.any() { Vec::new() } else { connects.clone() };
         Self {
             connections: places.into_iter().chain(all).collect(),
-            connects: connects.into_iter().collect(),
+            connects,
             charged_upfront: at_once.into_iter().chain(rampup).collect(),
             messages,
             batch_max: usize::try_from(step).unwrap_or(usize::MAX),
@@ -82,6 +92,7 @@ impl QueueLimits {
 pub(crate) struct SourceLimits<'a> {
     settings: &'a DomainSettings,
     queue: &'a QueueName,
+    shared: &'a [SharedQueue],
     /// Set if adaptive shaping adds its limits.
     shaping: Option<&'a Shaping>,
     is_for_probe: bool,
@@ -89,7 +100,25 @@ pub(crate) struct SourceLimits<'a> {
 
 impl<'a> SourceLimits<'a> {
     pub(crate) const fn new(settings: &'a DomainSettings, queue: &'a QueueName) -> Self {
-        Self { settings, queue, shaping: None, is_for_probe: false }
+        Self { settings, queue, shared: &[], shaping: None, is_for_probe: false }
+    }
+
+    /// Adds the limits of the queues that this one shares.
+    pub(crate) const fn sharing(self, shared: &'a [SharedQueue]) -> Self {
+        Self { shared, ..self }
+    }
+
+    /// The queue's `limit`, and those of its shared queues. A domain whose own line allows more
+    /// than a shared queue does is not bound by that queue's limit.
+    fn with_shared(
+        &self,
+        limit: impl Fn(&DomainSettings, &QueueName) -> Option<LimitSpec>,
+    ) -> Vec<LimitSpec> {
+        let Some(own) = limit(self.settings, self.queue) else { return Vec::new() };
+        let shared = self.shared.iter().filter_map(|(queue, it)| limit(it.as_ref()?, queue));
+        let mut all: Vec<_> = shared.filter(|shared| !own.allows_more_than(shared)).collect();
+        all.insert(0, own);
+        all
     }
 
     /// Adds the limits of adaptive shaping, if the queue uses it.
@@ -126,34 +155,43 @@ impl<'a> SourceLimits<'a> {
 
     /// Limits on concurrent connections from `source`.
     pub(crate) fn connections(&self, source: IpAddr) -> Vec<LimitSpec> {
-        let limit = self.settings.source_ip_max_smtp_out.of(source);
-        let key = || LimitKey::of_source("source-ip-max-smtp-out", self.queue, source);
-        let shaped = self.shaping.map(|shaping| shaping.connections(&self.queue.domain, source));
-        limit.map(|n| LimitSpec::connections(key(), n)).into_iter().chain(shaped).collect()
+        let mut all = self.with_shared(|it, queue| {
+            let most = it.source_ip_max_smtp_out.of(source)?;
+            let key = LimitKey::of_source("source-ip-max-smtp-out", queue, source);
+            Some(LimitSpec::connections(key, most))
+        });
+        all.extend(self.shaping.map(|shaping| shaping.connections(&self.queue.domain, source)));
+        all
     }
 
     /// Limits on the rate of new connections from `source`.
     pub(crate) fn connects(&self, source: IpAddr) -> Vec<LimitSpec> {
-        self.rate("source-ip-max-connect-rate", &self.settings.source_ip_max_connect_rate, source)
+        self.rate("source-ip-max-connect-rate", |it| &it.source_ip_max_connect_rate, source)
     }
 
     /// Limits on the rate of recipients attempted from `source`.
     pub(crate) fn messages(&self, source: IpAddr) -> Vec<LimitSpec> {
-        let rates = &self.settings.source_ip_max_msg_rate;
-        let mut bounds = self.rate("source-ip-max-msg-rate", rates, source);
+        let mut bounds =
+            self.rate("source-ip-max-msg-rate", |it| &it.source_ip_max_msg_rate, source);
         bounds.extend(self.shaped_rate(source));
         bounds
     }
 
     /// Limits on the rate of bytes delivered from `source`.
     pub(crate) fn volumes(&self, source: IpAddr) -> Vec<LimitSpec> {
-        let rates = &self.settings.source_ip_max_data_volume_rate;
-        self.rate("source-ip-max-data-volume-rate", rates, source)
+        self.rate("source-ip-max-data-volume-rate", |it| &it.source_ip_max_data_volume_rate, source)
     }
 
-    fn rate(&self, directive: &str, rates: &PerSource<Rate>, source: IpAddr) -> Vec<LimitSpec> {
-        let key = || LimitKey::of_source(directive, self.queue, source);
-        rates.of(source).map(|rate| LimitSpec::events(key(), rate)).into_iter().collect()
+    fn rate(
+        &self,
+        directive: &str,
+        rates: fn(&DomainSettings) -> &PerSource<Rate>,
+        source: IpAddr,
+    ) -> Vec<LimitSpec> {
+        self.with_shared(|it, queue| {
+            let rate = rates(it).of(source)?;
+            Some(LimitSpec::events(LimitKey::of_source(directive, queue, source), rate))
+        })
     }
 
     /// The burst size of each per-source message rate, which caps the recipients in one

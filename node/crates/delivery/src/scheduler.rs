@@ -267,7 +267,11 @@ impl Handler<BackoffChanged> for Scheduler {
 
     fn handle(&mut self, BackoffChanged(subjects): BackoffChanged, ctx: &mut Self::Context) {
         let of_all = QueueMatcher::new(subjects.iter());
-        for (_, live) in self.live.iter_mut().filter(|(queue, _)| of_all.matches(queue)) {
+        let (config, now) = (self.shared.config.load_full(), Timestamp::now());
+        let is_affected = |queue: &QueueName| {
+            of_all.matches(queue) || config.shared_queues(queue).iter().any(|it| of_all.matches(it))
+        };
+        for (_, live) in self.live.iter_mut().filter(|(queue, _)| is_affected(queue)) {
             // If the mailbox is full, fall back to refreshing all destinations later.
             self.must_refresh |= !live.refresh();
         }
@@ -275,7 +279,6 @@ impl Handler<BackoffChanged> for Scheduler {
         // mail is now rerouted.
         let of_modes =
             QueueMatcher::new(subjects.iter().filter(|subject| subject.source.is_none()));
-        let (config, now) = (self.shared.config.load_full(), Timestamp::now());
         let is_free = |queue: &QueueName| {
             let in_force = self.shared.backoff.effective_settings(&config, queue, now);
             !in_force.in_backoff || in_force.settings.reroute_to.is_some()

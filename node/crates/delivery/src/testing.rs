@@ -573,7 +573,7 @@ impl Message<'_> {
     fn complete(&self, locator: Locator, now: Timestamp) -> Stored {
         let received_at = Timestamp(now.0 - self.age_s * 1000);
         let recipient = |to: &&str| {
-            let address = Address::parse(to).unwrap();
+            let address = Address::parse(to).ok().or_else(|| Address::malformed(to)).unwrap();
             let domain = self.queue_domain.map_or_else(|| address.domain_key(), str::to_owned);
             let queue = QueueName { domain, vmta: self.vmta.to_owned() };
             Recipient {

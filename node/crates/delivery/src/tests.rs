@@ -829,11 +829,11 @@ async fn suppressed_and_malformed_recipients_bounce_without_a_connection() {
     let site = Harness::start(&domain("x.example", &sink, ""));
     let aside = |queue| Message { queue_domain: Some(queue), ..Message::default() };
     site.send(aside("{suppressed:a1}")).await;
-    site.send(aside("{malformed}")).await;
+    site.send(Message { to: &["user@@x.example"], ..aside("{malformed}") }).await;
     let rows = site.queue.inspect(testing::State::rows);
     let said: Vec<_> = rows.iter().map(|row| (row.kind, row.dsn_diag.as_str())).collect();
     let suppressed = "smtp;550 5.7.1 recipient is in suppression list \"a1\": <user@x.example>";
-    let malformed = "smtp;550 5.1.3 bad recipient address: <user@x.example>";
+    let malformed = "smtp;550 5.1.3 bad recipient address: <user@@x.example>";
     assert_eq!(said, [(RecordType::Bounce, suppressed), (RecordType::Bounce, malformed)]);
     assert_eq!(rows[0].queue, "x.example/{default}");
     site.queue.inspect(|state| {

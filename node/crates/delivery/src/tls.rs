@@ -3,7 +3,7 @@
 pub(crate) mod broken_hosts;
 mod implicit;
 pub(crate) mod policy_lookup;
-mod post_quantum;
+pub(crate) mod post_quantum;
 pub(crate) mod stats;
 
 use std::sync::Arc;
@@ -16,6 +16,9 @@ use convoy_tls::tlsrpt_event::TlsReports;
 use self::broken_hosts::BrokenHosts;
 use self::post_quantum::PostQuantum;
 use self::stats::OutboundTlsStats;
+use crate::bounded_map::BoundedMap;
+use convoy_base::id::QueueName;
+use convoy_base::serial::Mutex;
 
 /// The policy sources, connectors and records of outbound TLS.
 pub(crate) struct OutboundTls {
@@ -27,6 +30,8 @@ pub(crate) struct OutboundTls {
     pub(crate) connectors: Connectors,
     pub(crate) post_quantum: PostQuantum,
     pub(crate) broken_hosts: Arc<BrokenHosts>,
+    /// The queues that do not log in because their host is not verified, with the host and the fault.
+    pub(crate) unverified_logins: Mutex<BoundedMap<QueueName, String>>,
     pub(crate) stats: OutboundTlsStats,
 }
 
@@ -43,6 +48,7 @@ impl OutboundTls {
             connectors: Connectors::default(),
             post_quantum: PostQuantum::default(),
             broken_hosts: Arc::default(),
+            unverified_logins: Mutex::default(),
             stats: OutboundTlsStats::default(),
         }
     }

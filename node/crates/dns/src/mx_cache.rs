@@ -105,21 +105,22 @@ impl MxCache {
     #[must_use]
     pub fn queue_domain(&self, config: &Config, domain: &str, vmta: &str) -> String {
         let own = config.queue_domain(domain, vmta);
-        if !config.may_roll_up(&own, vmta) {
-            return own;
+        self.cached_rollup(config, &own, vmta).flatten().unwrap_or(own)
+    }
+
+    /// Like [`Self::rollup`], but `None` if the MX records are needed and not cached.
+    fn cached_rollup(&self, config: &Config, domain: &str, vmta: &str) -> Option<Option<String>> {
+        if !config.may_roll_up(domain, vmta) {
+            return Some(None);
         }
-        let known = self.cached_or_request(&own);
-        let rollup = known.and_then(|records| rollup_of(config, &records).map(|r| r.name.clone()));
-        rollup.unwrap_or(own)
+        let records = self.cached_or_request(&config.mx_domain(domain, vmta))?;
+        Some(moves_to(config, domain, vmta, &records))
     }
 
     /// Whether it is known that mail in this domain's queue will not move to a rollup.
     #[must_use]
     pub fn is_settled(&self, config: &Config, domain: &str, vmta: &str) -> bool {
-        !config.may_roll_up(domain, vmta)
-            || self
-                .cached_or_request(domain)
-                .is_some_and(|records| rollup_of(config, &records).is_none())
+        self.cached_rollup(config, domain, vmta) == Some(None)
     }
 
     /// The queue domain for new mail, looking up the MX records if necessary.
@@ -131,11 +132,11 @@ impl MxCache {
         if !config.may_roll_up(&own, vmta) {
             return Ok(own);
         }
-        let records = self.of(&own).await?;
-        Ok(rollup_of(config, &records).map_or(own, |rollup| rollup.name.clone()))
+        let records = self.of(&config.mx_domain(&own, vmta)).await?;
+        Ok(moves_to(config, &own, vmta, &records).unwrap_or(own))
     }
 
-    /// The name of the rollup that this queue's mail belongs to, if any. If the cache holds only a
+    /// The name of the rollup that this queue's mail must move to, if any. If the cache holds only a
     /// failure, every call repeats the lookup. That is affordable because the caller waits only for
     /// its own domain and delays no other queue.
     ///
@@ -150,11 +151,12 @@ impl MxCache {
         if !config.may_roll_up(domain, vmta) {
             return Ok(None);
         }
-        let records = match self.fresh(domain).map(or_stale) {
+        let name = config.mx_domain(domain, vmta);
+        let records = match self.fresh(&name).map(or_stale) {
             Some(Ok(records)) => records,
-            Some(Err(_)) | None => or_stale(self.resolve(domain).await)?,
+            Some(Err(_)) | None => or_stale(self.resolve(&name).await)?,
         };
-        Ok(rollup_of(config, &records).map(|rollup| rollup.name.clone()))
+        Ok(moves_to(config, domain, vmta, &records))
     }
 
     /// The MX records of a domain: the domain itself if it has none (implicit MX), and an empty
@@ -298,7 +300,12 @@ fn evict_oldest(all: &mut HashMap<String, MxCacheEntry>) {
 #[must_use]
 pub fn routed_by(config: &Config, domain: &str, vmta: &str) -> String {
     let own = config.queue_domain(domain, vmta);
-    if is_rollup(&own) { domain.to_owned() } else { own }
+    if is_rollup(&own) { domain.to_owned() } else { config.mx_domain(&own, vmta) }
+}
+
+/// The rollup to which a queue's mail must move, given its MX records.
+fn moves_to(config: &Config, domain: &str, vmta: &str, hosts: &[Mx]) -> Option<String> {
+    config.roll_up(domain, vmta, rollup_of(config, hosts)).map(|rollup| rollup.name.clone())
 }
 
 /// The rollup that these MX records match. Only the records with the lowest preference value are

@@ -31,7 +31,7 @@ use convoy_mailauth::auth_results;
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::annotation::Annotation;
 use convoy_message::header_repair::{Repair, repair};
-use convoy_message::headers::{Headers, limit_logged};
+use convoy_message::headers::Headers;
 use convoy_message::received::{self, Protocol, ReceivedInfo};
 use convoy_message::schedule::Timing;
 use convoy_message::{
@@ -153,12 +153,7 @@ impl Reception<'_> {
         // Expand aliases only now, because pattern lists that select a virtual MTA match the
         // original recipients.
         expand_aliases(self.config, &mut incoming.recipients);
-        let wanted = self.config.accounting_headers(RecordType::Receipt);
-        let mut shown: Vec<(String, String)> = wanted
-            .iter()
-            .map(|name| (name.clone(), headers.get(name).unwrap_or_default()))
-            .collect();
-        limit_logged(&mut shown);
+        let shown = logged::of_receipt(self.config, &headers);
         let timing = wishes.timing;
         let dates_when_sent = settings.dates_when_sent || timing.is_later(self.at);
         let mut section =
@@ -182,6 +177,7 @@ impl Reception<'_> {
         if *submitted != envelope.sender {
             annotation.submitted_sender = submitted.to_string();
         }
+        pseudo_queues::refuse_if_garbled(&incoming, &mut envelope);
         envelope.hold_reason = amendments.and_then(|all| all.hold_reason.clone());
         logged::check(self.config, &shown, &section, envelope.recipients.len())?;
         self.prioritise(&incoming, &headers, &mut envelope);
@@ -245,8 +241,8 @@ impl Reception<'_> {
         let choice = self
             .tenants
             .check_sender(tenant, self.config, &incoming.settings, sender(incoming))
-            .and_then(|()| rules::check_authors(tenant, headers))
-            .and_then(|()| rules::route(self.config, tenant, selection))
+            .and_then(|()| rules::check_authors(self.tenants.directory(), tenant, headers))
+            .and_then(|()| rules::route(self.config, self.tenants.directory(), tenant, selection))
             .map_err(|refusal| self.tenants.refusals.reply(refusal))?;
         Ok((Some(tenant.name.clone()), choice))
     }
@@ -299,8 +295,10 @@ impl Reception<'_> {
     /// The options in `X-MSYS-API`. Those of a client that can only send inbound mail are not read,
     /// and a request has its own.
     fn msys_api(&self, incoming: &Incoming, headers: &Headers<'_>) -> MsysApi {
-        let is_sender = incoming.user.is_some() || incoming.settings.always_allow_relaying;
-        if !self.config.esp.processes_msys_api || !is_sender || self.channel == SubmitChannel::Api {
+        if !self.config.esp.processes_msys_api
+            || !self.is_trusted(incoming)
+            || self.channel == SubmitChannel::Api
+        {
             return MsysApi::default();
         }
         let found = MsysApi::of(headers);
@@ -468,7 +466,15 @@ impl Reception<'_> {
             from_domain: String::new(),
             tenant_created_ms: 0,
             is_imported: false,
+            is_trusted: self.is_trusted(incoming),
         }
+    }
+
+    /// Only SMTP takes mail from untrusted clients: a request has a key, and a pickup file is local.
+    fn is_trusted(&self, incoming: &Incoming) -> bool {
+        self.channel != SubmitChannel::Smtp
+            || incoming.user.is_some()
+            || incoming.settings.always_allow_relaying
     }
 
     fn origin(&self, incoming: &Incoming) -> Origin {
@@ -671,8 +677,7 @@ impl Reception<'_> {
     /// `origin-domain` completes.
     fn with_corrected_header(&self, incoming: &Incoming) -> Option<BytesMut> {
         let repaired = with_repaired_header(&incoming.body);
-        let is_trusted = incoming.user.is_some() || incoming.settings.always_allow_relaying;
-        let domain = self.config.origin_domain.as_deref().filter(|_| is_trusted);
+        let domain = self.config.origin_domain.as_deref().filter(|_| self.is_trusted(incoming));
         let completed = domain.and_then(|domain| {
             let body: &[u8] = repaired.as_ref().unwrap_or(&incoming.body);
             let (headroom, message) = body.split_at(HEADROOM_BYTES);

@@ -4,6 +4,9 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 
+/// The header field in which a request's metadata is stored if accounting records it. It is not sent.
+pub const METADATA_FIELD: &str = "X-Metadata";
+
 /// What a submitter attaches to a message, to get it back in the message's events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Annotation {

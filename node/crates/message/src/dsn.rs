@@ -305,7 +305,7 @@ fn explanation(outcome: &Outcome) -> Vec<String> {
 /// The content of the machine-readable part. Only its addresses can be other than ASCII.
 fn status_fields(dsn: &Dsn<'_>) -> String {
     let (envelope, mut text) = (dsn.envelope, String::new());
-    if let Some(envid) = &envelope.envid {
+    if let Some(envid) = envelope.envid.as_ref().filter(|_| envelope.is_trusted) {
         put!(text, "Original-Envelope-Id: {}\r\n", printable_ascii(envid));
     }
     put!(text, "Reporting-MTA: dns; {}\r\n", ascii_host(dsn.host_name));
@@ -320,7 +320,13 @@ fn push_recipient(text: &mut String, dsn: &Dsn<'_>, reported: &DsnRecipient<'_>)
     let recipient = &dsn.envelope.recipients[reported.recipient];
     let outcome = reported.outcome;
     text.push_str("\r\n");
-    if let Some(original) = &recipient.orcpt {
+    // An untrusted client could put any text there.
+    let is_address = |text: &str| {
+        text.split_once(';').is_some_and(|it| crate::address::Address::parse(it.1).is_ok())
+    };
+    if let Some(original) =
+        recipient.orcpt.as_ref().filter(|it| dsn.envelope.is_trusted || is_address(it))
+    {
         let (kind, address) = original.split_once(';').unwrap_or(("rfc822", original));
         let kind = if address.is_ascii() { printable_ascii(kind) } else { "utf-8".to_owned() };
         put!(text, "Original-Recipient: {kind}; {}\r\n", strip_controls(address));

@@ -63,6 +63,9 @@ pub struct Envelope {
     pub tenant_created_ms: u64,
     /// Whether another cluster has accepted the message.
     pub is_imported: bool,
+    /// Whether the message is from a client that may relay or has logged in, from a pickup file or
+    /// from Convoy itself. Signing, DSNs and local delivery depend on it.
+    pub is_trusted: bool,
 }
 
 impl Envelope {
@@ -100,6 +103,7 @@ impl Envelope {
             from_domain: String::new(),
             tenant_created_ms: 0,
             is_imported: false,
+            is_trusted: true,
         }
     }
 

@@ -4,7 +4,8 @@
 //! The rules are those of Postfix: an mbox `From ` line becomes `X-Mailbox-Line`, white space
 //! before a colon is removed, and the first line that is not a field begins the body. There are two
 //! additions. A byte order mark or white space before the first field is removed, and a stray line
-//! does not push [`ESSENTIAL_FIELDS`] into the body.
+//! does not push [`ESSENTIAL_FIELDS`] into the body. No number of them does so with
+//! [`SECRET_FIELDS`].
 
 use crate::headers::{Headers, MAX_LINE_BYTES, field_name_end, is_well_formed, line_end, lines};
 
@@ -24,6 +25,9 @@ const ESSENTIAL_FIELDS: [&str; 9] = [
     "x-dkim-options",
     "x-dkim-key",
 ];
+
+/// Fields that are removed from the header, and so must never become a part of the text.
+const SECRET_FIELDS: [&str; 3] = ["bcc", "resent-bcc", "x-dkim-key"];
 
 /// Maximum number of stray lines within a header. Text with more of them is a body.
 const STRAY_LINES_MAX: usize = 10;
@@ -47,16 +51,20 @@ pub fn repair(message: &[u8]) -> Option<Repair> {
     let mut reader = Reader { message, at: 0, header: Vec::new(), seen: 0 };
     reader.read_fields();
     let (length, mut rest, seen) = (reader.header.len(), reader.at, reader.seen);
-    let mut moved = Vec::new();
+    let (mut moved, mut kept) = (Vec::new(), Vec::new());
     match reader.read_past_stray_lines() {
         Some(stray) if reader.seen != seen => (moved, rest) = (stray, reader.at),
-        Some(_) | None => reader.header.truncate(length),
+        Some(_) | None => {
+            reader.header.truncate(length);
+            reader.at = rest;
+            (kept, rest) = reader.read_secret_fields();
+        }
     }
     let mut text = reader.header;
     if text.is_empty() {
         return None;
     }
-    if message[rest..].starts_with(b"\r\n") {
+    if kept.is_empty() && message[rest..].starts_with(b"\r\n") {
         rest += 2;
     }
     end_line(&mut text);
@@ -69,6 +77,7 @@ pub fn repair(message: &[u8]) -> Option<Repair> {
     }
     text.extend_from_slice(b"\r\n");
     text.extend_from_slice(&moved);
+    text.extend_from_slice(&kept);
     Some(Repair { text, rest })
 }
 
@@ -105,7 +114,7 @@ impl Reader<'_> {
 
     fn read_field(&mut self) -> bool {
         let message = self.message;
-        let mut end = line_end(message, self.at);
+        let (start, mut end) = (self.header.len(), line_end(message, self.at));
         let mut line = without_mark(&message[self.at..end]);
         // An indented first line continues nothing. If the next line is indented too, the whole
         // text may be, and it would become a single field.
@@ -130,7 +139,47 @@ impl Reader<'_> {
         }
         self.header.extend_from_slice(&message[first_end..end]);
         self.at = end;
+        if is_secret(line) {
+            self.read_unfolded_lines(start);
+        }
         true
+    }
+
+    /// Folds the further lines of a PEM key, or of an address list, that are not indented. `start`
+    /// is the offset of their field in the header.
+    fn read_unfolded_lines(&mut self, start: usize) {
+        let has = |text: &[u8], mark: &str| memchr::memmem::find(text, mark.as_bytes()).is_some();
+        let field = &self.header[start..];
+        let mut is_in_key = has(field, "-----BEGIN ") && !has(field, "-----END ");
+        loop {
+            let line = &self.message[self.at..line_end(self.message, self.at)];
+            let is_open = is_in_key || self.header.trim_ascii_end().ends_with(b",");
+            if !is_open || line.is_empty() || line == b"\r\n" || usable_name_end(line).is_some() {
+                return;
+            }
+            is_in_key &= !has(line, "-----END ");
+            self.header.push(b' ');
+            self.header.extend_from_slice(line);
+            self.at += line.len();
+        }
+    }
+
+    /// Adds the [`SECRET_FIELDS`] before the blank line to the header. Returns the other lines up to
+    /// the end of the last such field, and the offset of that end.
+    fn read_secret_fields(&mut self) -> (Vec<u8>, usize) {
+        let (mut others, mut rest) = (Vec::new(), self.at);
+        loop {
+            let (start, end) = (self.at, line_end(self.message, self.at));
+            let line = &self.message[start..end];
+            if line.is_empty() || line == b"\r\n" {
+                return (others, rest);
+            } else if is_secret(without_mark(line)) && self.read_field() {
+                others.extend_from_slice(&self.message[rest..start]);
+                rest = self.at;
+            } else {
+                self.at = end;
+            }
+        }
     }
 
     /// Whether `line`, which ends at `end`, is the separator line of an mbox file. Such a line
@@ -158,6 +207,12 @@ impl Reader<'_> {
         }
         None
     }
+}
+
+/// Whether `line` starts one of the [`SECRET_FIELDS`].
+fn is_secret(line: &[u8]) -> bool {
+    let name = usable_name_end(line).map(|colon| line[..colon].trim_ascii_end());
+    name.is_some_and(|name| SECRET_FIELDS.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes())))
 }
 
 /// The offset of the colon if `line` starts a field whose name fits into one line.

@@ -55,6 +55,8 @@ pub struct MessageOverrides {
     pub sender: Option<ReversePath>,
     /// Whether this is a separate `bcc` copy, which goes only to the `bcc` address.
     pub is_copy: bool,
+    /// Whether a merged value has put a further address into a header field. The recipient bounces.
+    pub adds_address: bool,
 }
 
 /// The client's `EHLO` or `HELO` command.

@@ -7,6 +7,7 @@
 
 mod batch;
 mod command;
+mod header;
 mod limits;
 mod scanned;
 mod template;

@@ -240,7 +240,7 @@ mod tests {
         rich.tenant = Some("acme".to_owned());
         rich.transactional = true;
         (rich.from_domain, rich.tenant_created_ms) = ("shop.example".to_owned(), 7);
-        rich.is_imported = true;
+        (rich.is_imported, rich.is_trusted) = (true, false);
         rich.hold_reason = Some("held by a content filter".to_owned());
         let span = |from, until| Span { from: Timestamp(from), until: Timestamp(until) };
         rich.schedule = Schedule::new(vec![span(1, 2), span(5, 9)]).map(Box::new);

@@ -78,6 +78,7 @@ impl Connector {
         // handshake enables resumption for itself through the session cache, which keeps the
         // original verification result.
         base.resumption = Resumption::disabled();
+        base.kx_selector = &crate::provider::FirstGroup;
         base.time_provider = crate::clock::time_provider();
         let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         Ok(Self { base, roots, number, sessions: Arc::default() })

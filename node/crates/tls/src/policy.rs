@@ -64,8 +64,8 @@ pub enum Sts {
 pub struct PolicyInput {
     /// The configured level.
     pub level: Level,
-    /// Whether `auth-username` is set and `use-unencrypted-plain-auth` is not. A fallback to
-    /// plaintext would then expose the credentials or fail to authenticate.
+    /// Whether the session logs in with a token, or with a password and without
+    /// `use-unencrypted-plain-auth`. TLS must then be verified, and never falls back to plaintext.
     pub guards_credentials: bool,
     /// The host's DANE status.
     pub dane: Dane,
@@ -109,7 +109,8 @@ impl PolicyInput {
     pub fn of(settings: &DomainSettings) -> Self {
         Self {
             level: Level::of(settings),
-            guards_credentials: settings.auth.is_some() && !settings.use_unencrypted_plain_auth,
+            guards_credentials: settings.oauth.is_some()
+                || (settings.auth.is_some() && !settings.use_unencrypted_plain_auth),
             dane: Dane::NotAsked,
             sts: Sts::None,
             require: RequireTls::Unasked,
@@ -137,13 +138,19 @@ impl PolicyInput {
         let uses_domain_policy = self.heeds_domain();
         let dane = if uses_domain_policy { self.dane } else { Dane::NotAsked };
         let sts = if uses_domain_policy { self.sts } else { Sts::None };
-        let (tls, demand) = match self.level {
-            Level::None => (TlsMode::Off, RequiredVerification::Nothing),
-            Level::May => (TlsMode::Optional, RequiredVerification::Nothing),
-            Level::MayVerify => (TlsMode::Optional, RequiredVerification::Pkix),
-            Level::Encrypt => (TlsMode::Needed, RequiredVerification::Nothing),
-            Level::Verify => (TlsMode::Needed, RequiredVerification::Pkix),
+        let (tls, verifies) = match self.level {
+            Level::None => (TlsMode::Off, false),
+            Level::May => (TlsMode::Optional, self.guards_credentials),
+            // Unverified TLS is better than the plaintext to which a failure would fall back.
+            Level::MayVerify => (
+                TlsMode::Optional,
+                self.guards_credentials || matches!(self.fallback, TlsFallback::Never),
+            ),
+            Level::Encrypt => (TlsMode::Needed, self.guards_credentials),
+            Level::Verify => (TlsMode::Needed, true),
         };
+        let demand =
+            if verifies { RequiredVerification::Pkix } else { RequiredVerification::Nothing };
         let rule = match (dane, sts) {
             (Dane::Usable | Dane::Bogus, _) => TlsRequirement {
                 applied: AppliedPolicy::Dane,
@@ -155,18 +162,13 @@ impl PolicyInput {
                 demand: RequiredVerification::Pkix,
                 tls: TlsMode::Needed,
             },
-            // Require encryption without authentication (RFC 7672 2.2), unless the configured level
+            // Require encryption without authentication (RFC 7672 2.2), unless the configuration
             // requires verification.
-            (Dane::Unusable, _) => {
-                let strict = matches!(self.level, Level::Verify);
-                let demand =
-                    if strict { RequiredVerification::Pkix } else { RequiredVerification::Nothing };
-                TlsRequirement {
-                    applied: AppliedPolicy::DaneUnusable,
-                    demand,
-                    tls: TlsMode::Needed,
-                }
-            }
+            (Dane::Unusable, _) => TlsRequirement {
+                applied: AppliedPolicy::DaneUnusable,
+                demand,
+                tls: TlsMode::Needed,
+            },
             (_, Sts::Testing { .. }) => {
                 TlsRequirement { applied: AppliedPolicy::StsTesting, demand, tls }
             }
@@ -263,6 +265,10 @@ impl PolicyInput {
                 let clear = Step::ClearOnNewConnection(PlaintextReason::HandshakeFailed);
                 self.failed(rule, clear, leave.held(self.no_fallback_reason(rule)), told)
             }
+            // Without a demand, only a certificate that rustls cannot read aborts the handshake.
+            Event::Unverified(_) if matches!(rule.demand, RequiredVerification::Nothing) => {
+                self.decide(Event::HandshakeFailed)
+            }
             Event::Unverified(cause) => self.unverified(rule, cause),
             Event::Secured(seen) => self.secured(rule, seen),
         }
@@ -315,13 +321,15 @@ impl PolicyInput {
                 "the server's certificate cannot be verified"
             }
         };
-        let clear = Step::ClearOnNewConnection(PlaintextReason::Unverified);
-        let leave = self.required_or(defer(5, reason));
-        // The text normally explains why there is no fallback to plaintext. If TLS is mandatory,
-        // that explanation is unnecessary and is omitted.
-        let held =
-            if matches!(rule.tls, TlsMode::Needed) { "" } else { self.no_fallback_reason(rule) };
-        self.failed(rule, clear, leave.held(held), cause.result())
+        let held = match (rule.demand, rule.tls) {
+            (RequiredVerification::Pkix, _) if self.guards_credentials => {
+                " and a login needs a CA that the system or smtp-tls-ca-file trusts"
+            }
+            (_, TlsMode::Needed) => "",
+            _ => self.no_fallback_reason(rule),
+        };
+        let step = Step::Leave(self.required_or(defer(5, reason)).held(held));
+        Decision { step, told: self.reportable(TlsRptResult::Failure(cause.result())) }
     }
 
     const fn secured(&self, rule: TlsRequirement, seen: HandshakeResult) -> Decision {
@@ -437,7 +445,10 @@ impl PolicyInput {
             | AppliedPolicy::StsTesting
             | AppliedPolicy::SetAside => {
                 !(matches!(rule.demand, RequiredVerification::Pkix)
-                    && matches!(proof, ServerAuthentication::Tlsa))
+                    && matches!(
+                        proof,
+                        ServerAuthentication::Tlsa | ServerAuthentication::Encrypted
+                    ))
             }
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use convoy_config::model::tls_groups::KeyGroup;
 use convoy_config::settings::TlsVersions;
+use rustls::client::{KeyShareSelection, KeyShareSelector, PostQuantumAndClassical};
 use rustls::crypto::aws_lc_rs::{self, kx_group};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
@@ -33,6 +34,21 @@ pub(crate) fn provider(
         kx_groups: groups.iter().copied().map(key_exchange).collect(),
         ..aws_lc_rs::default_provider()
     }))
+}
+
+/// Sends a key share for the first group. If that is post-quantum, rustls adds a classical one.
+#[derive(Debug)]
+pub(crate) struct FirstGroup;
+
+impl KeyShareSelector for FirstGroup {
+    fn select_key_shares(
+        &self,
+        hint: Option<usize>,
+        supported: &[&'static dyn SupportedKxGroup],
+    ) -> KeyShareSelection {
+        let is_classical = supported.first().is_some_and(|it| !it.name().post_quantum_secure());
+        PostQuantumAndClassical.select_key_shares(hint.or(is_classical.then_some(0)), supported)
+    }
 }
 
 fn key_exchange(group: KeyGroup) -> &'static dyn SupportedKxGroup {

@@ -230,6 +230,10 @@ impl DeliveryPort for DeliveryAdapter {
         self.delivery.erase(person, dry_run)
     }
 
+    fn unverified_logins(&self) -> Vec<(QueueName, String)> {
+        self.delivery.unverified_logins()
+    }
+
     fn forget_broken_tls<'a>(&'a self, word: &'a str) -> BoxFuture<'a, u64> {
         self.delivery.forget_broken_tls(word).boxed()
     }

@@ -15,7 +15,6 @@ use convoy_cluster::egress::Tunnels;
 use convoy_cluster::floating;
 use convoy_config::{ActiveConfigVersion, Bundle, Config, Diagnostic, SystemFiles};
 use convoy_delivery::Delivery;
-use convoy_dns::hickory::SystemResolver;
 use convoy_ingress::Ingress;
 use convoy_proto::admin as proto;
 use convoy_state::api::Meta as _;
@@ -69,12 +68,7 @@ impl Reloader {
         let _one_at_a_time = self.reload_lock.lock().await;
         let edited = self.edited_shared_files().await?;
         let mut findings = self.reload_locked().await?;
-        if findings.iter().all(|one| one.severity() != proto::Severity::Error) {
-            let config = self.config.load_full();
-            let of_rollups = self.rollup_warnings(&config).await;
-            log_all(&of_rollups);
-            findings.extend(of_rollups.iter().map(to_proto));
-        }
+
         findings.extend(not_reopened);
         edited.iter().for_each(|finding| warn!("{}", finding.text));
         findings.extend(edited);
@@ -214,10 +208,8 @@ impl Reloader {
     /// The diagnostics of a configuration that is only checked, with its effects on the tenants and
     /// on the next start.
     pub(crate) async fn findings(&self, checked: &Checked) -> Vec<proto::Diagnostic> {
-        let mut diagnostics = self.with_objects(&checked.diagnostics, checked.config.as_ref());
-        if let Some(config) = &checked.config {
-            diagnostics.extend(self.rollup_warnings(config).await);
-        }
+        let diagnostics = self.with_objects(&checked.diagnostics, checked.config.as_ref());
+
         let of_tenants = checked.config.iter().flat_map(|config| self.tenant_warnings(config));
         let of_listeners = checked.config.iter().flat_map(listener_warnings);
         let of_members = checked.config.iter().flat_map(|config| self.member_findings(config));
@@ -229,18 +221,6 @@ impl Reloader {
     fn with_objects(&self, diagnostics: &[Diagnostic], config: Option<&Config>) -> Vec<Diagnostic> {
         let directory = self.queue.cluster().borrow().directory.clone();
         ineffective::with_objects(diagnostics, config, &directory)
-    }
-
-    /// Warns of the settings of domains whose MX hosts put their mail into a rollup.
-    async fn rollup_warnings(&self, config: &Config) -> Vec<Diagnostic> {
-        if config.rollups.is_empty() {
-            return Vec::new();
-        }
-        let server = &self.started_with.server;
-        let Ok(dns) = SystemResolver::new(&server.name_servers, server.edns_udp_bytes) else {
-            return Vec::new();
-        };
-        ineffective::rolled_up(config, &dns).await
     }
 
     /// Compares the floating addresses with the members' addresses and names, and with this

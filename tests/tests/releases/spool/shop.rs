@@ -26,8 +26,8 @@ const OPENED_AT_MS: i64 = WRITTEN_AT_MS + 6 * 3_600_000;
 /// The provider that throttles a sender domain.
 const PROVIDER: &str = "sender.shaped.test";
 /// The keys of an output whose values change with time, or depend on the order in which a node
-/// has read events.
-const CHANGING: [&str; 4] = ["waitingFor", "waitingSince", "nextRetry", "retries"];
+/// has read events, and the warnings, which are not stored.
+const CHANGING: [&str; 5] = ["warning", "waitingFor", "waitingSince", "nextRetry", "retries"];
 
 /// The output of commands that show the stored data.
 pub(super) type Shown = BTreeMap<String, Value>;

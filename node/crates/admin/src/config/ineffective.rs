@@ -1,16 +1,10 @@
 //! The warnings about settings without effect that need a running node, because they depend on
-//! replicated objects or on DNS.
-
-use std::collections::HashMap;
-use std::time::Duration;
+//! replicated objects.
 
 use convoy_base::clock::Timestamp;
 use convoy_config::{Config, Diagnostic, Severity};
-use convoy_dns::Resolve;
-use convoy_dns::mx_cache::rollup_of;
 use convoy_proto::objects::{ApiKey, DkimKey, DkimKeyState, Tenant};
 use convoy_state::meta::directory::Directory;
-use futures_util::future::join_all;
 
 use crate::dkim_key_state::preceding_keys;
 use crate::text_codec::Warning;
@@ -19,9 +13,6 @@ use crate::text_codec::Warning;
 const OBJECTS_MAX: usize = 10_000;
 /// The maximum number of replicated keys that are named.
 const NAMED_MAX: usize = 5;
-/// The maximum number of domains whose MX hosts are looked up, and the time for that.
-const LOOKUPS_MAX: usize = 100;
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Corrects the diagnostics of a configuration, which were made without the replicated objects.
 #[must_use]
@@ -77,35 +68,10 @@ fn shadowed_keys(config: &Config, directory: &Directory) -> Vec<Diagnostic> {
     keys.iter().filter_map(|entry| warning(&entry.value)).take(NAMED_MAX).collect()
 }
 
-/// Warns about the settings of the domains that their MX hosts put into a rollup. A domain whose
-/// lookup fails gets no warning.
-pub async fn rolled_up(config: &Config, dns: &dyn Resolve) -> Vec<Diagnostic> {
-    let mut domains = config.rollup_candidates();
-    domains.truncate(LOOKUPS_MAX);
-    let mut lookups = Vec::new();
-    for domain in &domains {
-        lookups.push(tokio::time::timeout(LOOKUP_TIMEOUT, dns.mx(domain.clone())));
-    }
-    let answers = join_all(lookups).await;
-    let mut rollups: HashMap<&str, &str> = HashMap::new();
-    for (domain, answer) in domains.iter().zip(answers) {
-        if let Ok(Ok(hosts)) = answer
-            && let Some(rollup) = rollup_of(config, &hosts)
-        {
-            rollups.insert(domain.as_str(), rollup.name.as_str());
-        }
-    }
-    config.rollup_warnings(&rollups)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::net::IpAddr;
 
     use convoy_config::validate::NO_API_KEY;
-    use convoy_dns::{DnsError, Mx};
-    use futures_util::FutureExt as _;
-    use futures_util::future::{BoxFuture, ready};
 
     use super::*;
 
@@ -180,39 +146,5 @@ mod tests {
         assert!(says(&text, &directory, "`new` has no DKIM key"));
         directory.insert(dkim_key("", "r"), "");
         assert!(!says(&text, &directory, "`new` has no DKIM key"));
-    }
-
-    /// Every domain has the MX host `mx.DOMAIN`.
-    struct Zone;
-
-    impl Resolve for Zone {
-        fn mx(&self, domain: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>> {
-            ready(Ok(vec![Mx { preference: 10, host: format!("mx.{domain}") }])).boxed()
-        }
-
-        fn addresses(&self, _: String) -> BoxFuture<'_, Result<Vec<IpAddr>, DnsError>> {
-            ready(Err(DnsError::NoRecords)).boxed()
-        }
-
-        fn names(&self, _: IpAddr) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
-            ready(Err(DnsError::NoRecords)).boxed()
-        }
-
-        fn texts(&self, _: String) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
-            ready(Err(DnsError::NoRecords)).boxed()
-        }
-
-        fn clear_cache(&self) {}
-    }
-
-    #[tokio::test]
-    async fn the_mx_hosts_show_which_sections_a_rollup_defeats() {
-        let text = "<mx-rollup-list>\nmx mx.a.example host.rollup\n</mx-rollup-list>\n\
-                    domain-macro m a.example, b.example\n<domain $m>\nmax-smtp-out 2\n</domain>\n";
-        let found = rolled_up(&Config::from_text(text).unwrap(), &Zone).await;
-        let messages = Vec::from_iter(found.iter().map(|one| one.message.as_str()));
-        let expected =
-            "max-smtp-out has no effect for a.example: its mail is in the queue host.rollup";
-        assert_eq!(messages, [expected]);
     }
 }

@@ -81,14 +81,14 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
         let (seen, of_names) = host_names::check(&*call.dns, sources).await;
         [of_ports, of_names, domains::check_spf(call, &domains, &seen).await].concat()
     };
-    let (of_sources, (dkim, of_domains), fsync, clock, of_addresses, of_settings) = tokio::join!(
+    let (of_sources, (dkim, of_domains), fsync, clock, of_addresses) = tokio::join!(
         of_sources,
         Box::pin(domains::check_dkim_and_dmarc(call, &domains)),
         machine::fsync(ports.runtime.spool()),
         clock::synchronisation(),
         addresses::check_node(ports),
-        Box::pin(configuration::check(call))
     );
+    let of_settings = configuration::check(call);
     found.extend(of_sources.into_iter().chain(of_domains).chain([fsync, clock]));
     found.extend(machine::check(ports).into_iter().chain(of_addresses).chain(of_settings));
     machine::add_findings(&mut found, machines::own_findings(ports));

@@ -11,6 +11,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_config::model::rollups::is_rollup;
 use convoy_config::settings::{DeliveryType, RouteHost, RouteTarget};
+use convoy_dns::mx_cache::routed_by;
 use convoy_dns::{DnsError, Mx, Resolve, search};
 use convoy_proto::admin as proto;
 use convoy_proto::suggestion::mtactl;
@@ -133,8 +134,7 @@ impl Route {
         let config = ports.runtime.config();
         let settings = config.queue(&queue.domain, &queue.vmta);
         // In a rollup queue, each domain keeps its own MX hosts.
-        let target = config.queue_domain(&asked.domain, &asked.vmta);
-        let domain = if is_rollup(&target) { asked.domain.clone() } else { target };
+        let domain = routed_by(&config, &asked.domain, &asked.vmta);
         Self {
             asked,
             domain,

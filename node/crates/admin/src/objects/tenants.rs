@@ -13,6 +13,7 @@ use convoy_proto::objects::{
     TenantReply, User,
 };
 use convoy_proto::pauses::PauseType::{OwnJob, OwnTransmission, TenantJob};
+use convoy_proto::tenant_lists::is_all;
 use convoy_state::meta::directory::{Entry, Object};
 use convoy_state::meta::model::Change;
 use convoy_state::meta::pause::supersedes;
@@ -60,11 +61,23 @@ pub(crate) async fn create(
     let tenant = Tenant { revision: None, pause_note: None, suspension_note: None, ..tenant };
     names::check(Tenant::NOUN, &tenant.name)?;
     let tenant = settings::normalise(tenant)?;
+    check_level(ports, &tenant)?;
     settings::check_vmtas(&ports.runtime.config(), &tenant.vmtas, &[])?;
     settings::check_filters(&ports.runtime.config(), &tenant.content_filters, &[])?;
     let options = options_row(&tenant.name, options)?;
     let tenant = commit::create_with(ports, tenant, Bytes::new(), options).await?;
     Ok(with_warnings(ports, (tenant, true)))
+}
+
+/// A node of 0.6 would take `*` for the name of a domain or a virtual MTA.
+fn check_level(ports: &Ports, tenant: &Tenant) -> Result<(), Status> {
+    let has_all = is_all(&tenant.sender_domains) || is_all(&tenant.vmtas);
+    if has_all && ports.meta.cluster().borrow().level < 7 {
+        let text =
+            "'*' needs format level 7: run `mtactl cluster upgrade --finish`, or list the names";
+        return Err(Status::failed_precondition(text));
+    }
+    Ok(())
 }
 
 fn options_row(name: &str, new: Option<TenantOptions>) -> Result<Option<StoredOptions>, Status> {
@@ -81,6 +94,7 @@ async fn update(
     proto::UpdateTenantRequest { tenant, expected_version, options }: proto::UpdateTenantRequest,
 ) -> Result<TenantReply, Status> {
     let new = settings::normalise(tenant.unwrap_or_default())?;
+    check_level(ports, &new)?;
     let edit = |Entry { value: old, .. }: &mut Entry<Tenant>| {
         settings::check_vmtas(&ports.runtime.config(), &new.vmtas, &old.vmtas)?;
         let (filters, kept) = (&new.content_filters, &old.content_filters);

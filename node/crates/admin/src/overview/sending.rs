@@ -81,6 +81,24 @@ pub(super) fn stranded(ports: &Ports) -> Vec<HealthFinding> {
     counts.into_iter().map(finding).collect()
 }
 
+/// One finding for each queue whose mail waits because its host may not get the credentials.
+pub(super) fn unverified_logins(ports: &Ports) -> Vec<HealthFinding> {
+    let faults: HashMap<_, _> = ports.delivery.unverified_logins().into_iter().collect();
+    if faults.is_empty() {
+        return Vec::new();
+    }
+    let waiting = ports.queue.queues().into_iter().filter(|(_, stats)| stats.recipients > 0);
+    let findings = waiting.filter_map(|(queue, stats)| {
+        let statement = format!("mail in {queue} waits, because its smart host is not verified");
+        let finding =
+            Kind::SmartHostUnverified.of(&queue, statement).with_details(faults.get(&queue)?);
+        let step = "put the host's CA into `smtp-tls-ca-file FILE` beside `auth-username`, and \
+                    give the name on its certificate in `smtp-hosts`";
+        Some(finding.harming(stats.recipients).with_step(step))
+    });
+    findings.collect()
+}
+
 /// The jobs and tenants that circuit breakers have paused.
 pub(super) fn paused_by_breakers(ports: &Ports) -> Vec<HealthFinding> {
     let pauses: Vec<_> = pause::list::all(ports).into_iter().filter(is_by_breaker).collect();

@@ -64,5 +64,6 @@ fn prepare(config: &Config, request: &mut ExplainReplyRequest) {
     let is_foreign = is_rollup(&own) && !config.is_queue_target(&own);
     let rollup = config.rollups.of(&[host.trim_end_matches('.')]).filter(|_| !host.is_empty());
     let rollup = rollup.filter(|_| is_foreign || config.may_roll_up(&own, vmta));
+    let rollup = if is_foreign { rollup } else { config.roll_up(&own, vmta, rollup) };
     *domain = rollup.map_or(own, |rollup| rollup.name.clone());
 }

@@ -43,7 +43,7 @@ fn local_parts(text: &str) -> HashSet<String> {
 }
 
 /// The extension of a request whose caller sees recipients whatever its role is: an API key with
-/// a scope for the route, or a client whose address has an `http-access` level.
+/// a scope for the route.
 #[derive(Clone, Copy)]
 pub(crate) struct SeesRecipients;
 

@@ -69,7 +69,7 @@ impl Pages {
         let kind = asked.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let content = asked.content.as_deref().unwrap_or_default();
         let posted = CommandForm::read(asked.uri.path(), kind.unwrap_or_default(), content);
-        let replies = replies_for(asked, server);
+        let replies = replies_for(asked, role, server);
         let (status, text) = match self.authorize(asked, &posted, role, server) {
             Ok(Permitted::Show(show)) => {
                 let (form, as_text) = (posted.form, posted.as_text);
@@ -173,12 +173,14 @@ fn is_foreign(asked: &HttpRequest, server: &Server) -> bool {
         && !is_rebinding_safe(&asked.headers, asked.encrypted, &server.host_name)
 }
 
-/// Only the user of a proxy has a role here. Every level of `http-access` sees recipients.
-pub(super) fn replies_for(asked: &HttpRequest, server: &Server) -> Replies {
-    match asked.extensions.get::<ProxyUser>() {
-        Some(user) if redaction::applies_to_role(user.role) => Replies::Redacted,
-        _ if is_foreign(asked, server) => Replies::Removed,
-        _ => Replies::Whole,
+/// How much a client with this role sees of recipients.
+pub(super) fn replies_for(asked: &HttpRequest, role: Role, server: &Server) -> Replies {
+    if is_foreign(asked, server) {
+        Replies::Removed
+    } else if redaction::applies_to_role(role) {
+        Replies::Redacted
+    } else {
+        Replies::Whole
     }
 }
 #[cfg(test)]

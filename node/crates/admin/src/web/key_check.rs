@@ -7,12 +7,12 @@ use hyper::StatusCode;
 
 use super::handler::Pages;
 use super::request_headers::api_key;
-use super::responses::add_retry_after;
+use super::responses::{add_retry_after, redirect_to_https};
 use crate::http::{HttpRequest, HttpResponse, PLAIN, reply};
 
 impl Pages {
-    /// Removes the key from the request of a client that is locked out, so that no response shows
-    /// whether it was right. Returns a refusal if that client has no access without a key.
+    /// Removes the key from a remote request in plaintext, and from that of a client that is locked
+    /// out, so that no response shows whether it was right. Returns a refusal if that client has no access without a key.
     pub(super) fn check_key(
         &self,
         asked: &mut HttpRequest,
@@ -21,6 +21,16 @@ impl Pages {
         let key = api_key(asked).filter(|key| !key.is_empty())?;
         let (client, access, now) = (asked.client, &config.server.web.access, monotonic());
         let rate = config.source(client, None, None).max_auth_failure_rate;
+        if !self.token_clients.identify(config, client, asked.encrypted).may_send_tokens() {
+            asked.headers.remove("x-api-key");
+            let text =
+                "An API key needs HTTPS, except on loopback: see smtp-server-tls-certificate.\n";
+            let refusal = match config.server.web.redirect_to_https && self.port.has_certificate() {
+                true => redirect_to_https(&asked.headers, &asked.uri),
+                false => reply(StatusCode::FORBIDDEN, PLAIN, text.to_owned()),
+            };
+            return access.role(client, None).is_none().then_some(refusal);
+        }
         if self.lockout.is_locked_out(now, client, rate) {
             login::failed(Protocol::Monitor, client, None, FailureKind::LockedOut);
             asked.headers.remove("x-api-key");

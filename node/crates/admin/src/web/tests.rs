@@ -351,7 +351,9 @@ async fn commands_need_the_operator_role_and_a_token_or_key() {
 
 #[tokio::test]
 async fn a_job_and_its_recipients_can_be_read() {
-    let site = Site::start("http-access 127.0.0.1 monitor\n");
+    let of_monitor = Site::start("http-access 127.0.0.1 monitor\n");
+    assert_eq!(of_monitor.get("/listqueue?format=json").await.status, 403);
+    let site = Site::start("http-access 127.0.0.1 admin\n");
     let data = async |path: &str| -> Value {
         serde_json::from_str::<Value>(&site.get(path).await.body).unwrap()["data"].take()
     };

@@ -1,8 +1,8 @@
 //! The cluster's certificate authority (CA), which issues the certificates of nodes and operators.
 //!
 //! The CA's private key is kept in the state of the meta group rather than in a file, so that every
-//! node can issue certificates. [`Subject`] describes the identity that a certificate asserts. Keys
-//! are ECDSA on P-256.
+//! node can issue certificates. [`Subject`] describes the identity that a certificate asserts. New
+//! keys are ECDSA on P-384.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -28,9 +28,6 @@ pub const NODE_CERT_VALIDITY: Duration = Duration::from_secs(90 * 86_400);
 /// Certificates are backdated by one day, to allow for slow clocks.
 const BACKDATE: Duration = Duration::from_secs(86_400);
 
-/// Length of an uncompressed P-256 point.
-const POINT_BYTES: usize = 65;
-
 /// An error from issuing a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
@@ -38,7 +35,7 @@ pub enum CaError {
     #[error("the cluster's CA cannot be used: {0}")]
     Unusable(String),
     /// The public key to be certified is invalid.
-    #[error("the public key is not a point on P-256")]
+    #[error("the public key is not a point on P-256 or P-384")]
     Key,
     /// Generating the key or signing the certificate failed.
     #[error("cannot create a certificate: {0}")]
@@ -73,6 +70,16 @@ impl NodeKey {
     ///
     /// Fails if the random number generator fails.
     pub fn generate() -> Result<Self, CaError> {
+        Ok(Self(KeyPair::generate()?))
+    }
+
+    /// Generates the key pair with which a node joins. A member of 0.6 certifies only P-256, so the
+    /// node replaces this key when it has joined.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the random number generator fails.
+    pub fn for_joining() -> Result<Self, CaError> {
         Ok(Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
     }
 
@@ -85,7 +92,7 @@ impl NodeKey {
         Ok(Self(KeyPair::from_pem_and_sign_algo(pem, &PKCS_ECDSA_P256_SHA256)?))
     }
 
-    /// The public key, as an uncompressed P-256 point.
+    /// The public key, as an uncompressed point.
     #[must_use]
     pub fn public(&self) -> Vec<u8> {
         self.0.public_key_raw().to_vec()
@@ -99,7 +106,7 @@ impl NodeKey {
 }
 
 /// A public key received from another node.
-struct PublicKey(Vec<u8>);
+struct PublicKey(Vec<u8>, &'static SignatureAlgorithm);
 
 impl PublicKeyData for PublicKey {
     fn der_bytes(&self) -> &[u8] {
@@ -107,7 +114,7 @@ impl PublicKeyData for PublicKey {
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
-        &PKCS_ECDSA_P256_SHA256
+        self.1
     }
 }
 
@@ -118,7 +125,7 @@ impl PublicKeyData for PublicKey {
 /// Fails if the random number generator fails.
 pub fn create_cluster_ca(now: Timestamp) -> Result<Identity, CaError> {
     let id = format!("{:016x}", rand::random::<u64>());
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    let key = KeyPair::generate()?;
     let certificate = ca_parameters(&id, now).self_signed(&key)?;
     Ok(Identity {
         id,
@@ -135,7 +142,7 @@ pub fn create_cluster_ca(now: Timestamp) -> Result<Identity, CaError> {
 ///
 /// Fails if the random number generator fails or the current CA cannot be read.
 pub fn create_next_ca(identity: &Identity, now: Timestamp) -> Result<InactiveCa, CaError> {
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    let key = KeyPair::generate()?;
     let parameters = ca_parameters(&identity.id, now);
     let bridge = parameters.signed_by(&key, &ClusterCa::of(identity)?.issuer)?;
     let certificate = parameters.self_signed(&key)?;
@@ -239,9 +246,11 @@ impl ClusterCa {
         now: Timestamp,
         life: Duration,
     ) -> Result<String, CaError> {
-        if public_key.len() != POINT_BYTES || public_key[0] != 4 {
-            return Err(CaError::Key);
-        }
+        let algorithm = match (public_key.first(), public_key.len()) {
+            (Some(4), 65) => &PKCS_ECDSA_P256_SHA256,
+            (Some(4), 97) => &rcgen::PKCS_ECDSA_P384_SHA384,
+            _ => return Err(CaError::Key),
+        };
         let mut parameters = parameters(&format!("{node} of {}", self.cluster), now, life);
         parameters.subject_alt_names = vec![
             self.uri(Peer::Node(node))?,
@@ -254,7 +263,7 @@ impl ClusterCa {
         ];
         parameters.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = PublicKey(public_key.to_vec());
+        let key = PublicKey(public_key.to_vec(), algorithm);
         Ok(parameters.signed_by(&key, &self.issuer)?.pem())
     }
 
@@ -274,7 +283,7 @@ impl ClusterCa {
         parameters.subject_alt_names =
             vec![self.uri(Peer::Operator { name: name.to_owned(), role })?];
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        let key = KeyPair::generate()?;
         let certificate_pem = parameters.signed_by(&key, &self.issuer)?.pem();
         Ok(CertifiedKeyPem { certificate_pem, key_pem: key.serialize_pem() })
     }

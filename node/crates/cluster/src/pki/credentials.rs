@@ -65,6 +65,8 @@ pub struct LoadedCredentials {
     pub fingerprint: [u8; 32],
     /// The validity period of the node's certificate.
     pub validity: Validity,
+    /// Whether the node's key is on P-256, as after a join, and is due for replacement.
+    pub has_small_key: bool,
     /// The trusted CA certificates, in the same form as in the cluster's state.
     pub trusted_pem: String,
     /// The node's certificate, then the CA's, then those of the next or previous CA during a
@@ -226,7 +228,7 @@ impl Credentials {
         if let Some(key) = stored.and_then(|pem| NodeKey::from_pem(&pem).ok()) {
             return Ok(key);
         }
-        let key = NodeKey::generate()?;
+        let key = NodeKey::for_joining()?;
         identity_files::store_pending_key(&self.directory, &key.pem())?;
         Ok(key)
     }
@@ -285,6 +287,8 @@ fn load(stored: &IdentityFiles) -> Result<LoadedCredentials, CredentialsError> {
         card: stored.card.clone(),
         fingerprint,
         validity,
+        has_small_key: rcgen::KeyPair::try_from(&key)
+            .is_ok_and(|it| it.algorithm() == &rcgen::PKCS_ECDSA_P256_SHA256),
         trusted_pem: stored.authority_pem.clone(),
         chain: own.clone(),
         server: Arc::new(server(&own, &key, Some(&roots), PROTOCOL)?),

@@ -14,8 +14,7 @@ use convoy_state::meta::model::{Cluster, Identity};
 use tracing::{error, info};
 
 use super::ca::{CertifiedKeyPem, ClusterCa, NodeKey};
-use super::credentials::{Credentials, CredentialsError};
-use super::subject::Validity;
+use super::credentials::{Credentials, CredentialsError, LoadedCredentials};
 use crate::pki::identity_files::NodeIdentity;
 
 /// How often the certificate is checked.
@@ -54,13 +53,13 @@ async fn renew_if_due(
 ) -> Result<(), String> {
     let Some(identity) = cluster.identity.clone() else { return Ok(()) };
     let (is_confirmed, now) = (clock::is_confirmed(), Timestamp::now());
-    let due = |validity: Validity| validity.is_due(now);
+    let due = |it: &LoadedCredentials| it.validity.is_due(now) || it.has_small_key;
     let trusted = identity.trusted_pem();
     let card = match credentials.loaded() {
         // Only an expired certificate is replaced by an unconfirmed time, because no other node
         // would accept the connection that confirms it.
         Some(loaded) if !is_confirmed && now < loaded.validity.until => return Ok(()),
-        Some(loaded) if !due(loaded.validity) && loaded.trusted_pem == trusted => return Ok(()),
+        Some(loaded) if !due(&loaded) && loaded.trusted_pem == trusted => return Ok(()),
         Some(loaded) => loaded.card.clone(),
         None => bootstrap_identity(&identity, cluster, me, partitions)
             .ok_or_else(|| format!("{me} is not a member of the cluster"))?,

@@ -42,6 +42,7 @@ pub(super) fn acme(global: &Settings, diagnostics: &mut Diagnostics) -> Acme {
     Acme {
         names: names(global),
         directory: top.text(DIRECTORY).unwrap_or_default(),
+        profile: top.text("acme-profile"),
         contacts: contacts(global.all(CONTACT), diagnostics),
         ca_file: top.path("acme-ca-file"),
         listeners: listeners.into_iter().collect(),

@@ -14,7 +14,6 @@ use super::{
 };
 use crate::checker::{Checked, Setting};
 use crate::diagnostic::{Diagnostic, Diagnostics};
-use crate::model::address_list::AddressSet;
 use crate::model::bounce_categories::BounceCategories;
 use crate::model::logins::PasswordForms;
 use crate::model::processors::ProcessorKind;
@@ -116,12 +115,14 @@ fn rules(
     files: &[&AcctFile],
     diagnostics: &mut Diagnostics,
 ) -> Rules {
-    let relay = relay(global, local_names, macros, diagnostics);
+    let relay =
+        address_set(global.all("relay-domain"), global.all("relay-address"), macros, diagnostics);
     let domains = levels(root, macros, local_names, diagnostics);
     Rules {
         password_forms: PasswordForms::of(users.values()),
         has_redirections: domains.has("queue-to"),
         queue_targets: domains.queue_targets(),
+        known_rollups: Arc::default(),
         processed_bounces: processors::processed_queue_settings(&domains, ProcessorKind::Bounces),
         processed_complaints: processors::processed_queue_settings(
             &domains,
@@ -229,18 +230,6 @@ fn sources(global: &Settings, root: &Checked) -> SourceTable {
         }
     }
     table
-}
-
-fn relay(
-    global: &Settings,
-    local_names: &[String],
-    macros: &Macros,
-    diagnostics: &mut Diagnostics,
-) -> AddressSet {
-    let (domains, addresses) = (global.all("relay-domain"), global.all("relay-address"));
-    let mut relay = address_set(domains, addresses, macros, diagnostics);
-    relay.domains.extend(local_names.iter().cloned().map(DomainPattern::Exact));
-    relay
 }
 
 /// The bounce category patterns. A configured list replaces the built-in one.

@@ -8,12 +8,11 @@ use ipnet::{IpNet, Ipv4Net};
 use super::View;
 use super::listener::{certificate, groups, suites};
 use super::signature::signature;
-use super::smart_host::{implicit_tls, oauth};
-use crate::model::smtp_hosts::parse_smtp_hosts;
+use super::smart_host::{credentials, implicit_tls, oauth, route};
 use crate::model::warm_up::parse_schedule;
 use crate::settings::{
-    Backoff, BounceUponNoMx, ClientTls, Credentials, DeliveryType, DomainSettings, Endpoint,
-    FileFormat, Interruption, PerSource, Priority, Rate, RecordedEvents, TlsFallback, TlsVersions,
+    Backoff, BounceUponNoMx, ClientTls, DeliveryType, DomainSettings, Endpoint, FileFormat,
+    Interruption, PerSource, Priority, Rate, RecordedEvents, TlsFallback, TlsVersions,
 };
 use crate::syntax::command_line;
 use crate::syntax::value::Value;
@@ -40,10 +39,7 @@ pub(crate) fn domain_settings(view: &View<'_>) -> DomainSettings {
         auth: credentials(view),
         oauth: oauth(view),
         use_unencrypted_plain_auth: view.flag("use-unencrypted-plain-auth"),
-        smtp_hosts: view
-            .text("smtp-hosts")
-            .and_then(|hosts| parse_smtp_hosts(&hosts).ok())
-            .unwrap_or_default(),
+        smtp_hosts: route(view),
         disable_mx_rollup: view.flag("disable-mx-rollup"),
         default_smtp_port: u16::try_from(port).unwrap_or(25),
         max_smtp_out: view.limit("max-smtp-out"),
@@ -254,16 +250,6 @@ fn tls_fallback(view: &View<'_>) -> TlsFallback {
         Some("never") => TlsFallback::Never,
         Some(_) | None => TlsFallback::AtOnce,
     }
-}
-
-fn credentials(view: &View<'_>) -> Option<Credentials> {
-    let username = view.text("auth-username");
-    let password = view.text("auth-password");
-    if username.is_none() && password.is_none() {
-        return None;
-    }
-    let [username, password] = [username, password].map(Option::unwrap_or_default);
-    Some(Credentials { username, password })
 }
 
 fn bounce_upon_no_mx(view: &View<'_>) -> BounceUponNoMx {

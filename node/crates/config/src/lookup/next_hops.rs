@@ -19,7 +19,6 @@ impl Config {
             DomainPattern::Exact(name) | DomainPattern::DomainAndSubdomains(name) => name == domain,
             DomainPattern::Any | DomainPattern::Subdomains(_) | DomainPattern::Literal(_) => false,
         };
-        self.rules.relay.domains.iter().any(names)
-            && !self.server.local_names.iter().any(|name| name == domain)
+        self.rules.relay.domains.iter().any(names) && !self.is_local_name(domain)
     }
 }

@@ -10,6 +10,8 @@ pub struct Acme {
     pub names: Vec<String>,
     /// `acme-directory`.
     pub directory: String,
+    /// `acme-profile`.
+    pub profile: Option<String>,
     /// `acme-contact`, sorted and without duplicates.
     pub contacts: Vec<String>,
     /// `acme-ca-file`.

@@ -31,7 +31,7 @@ pub struct ServerTls {
     pub ciphers: String,
     /// OpenSSL names of TLS 1.3 cipher suites, separated by colons; `None` means all.
     pub ciphersuites: Option<String>,
-    /// `smtp-server-tls-groups` or `tls-groups`: key exchange groups, in order of preference.
+    /// `smtp-server-tls-groups` or `tls-groups`: the accepted key exchange groups.
     pub groups: Vec<KeyGroup>,
 }
 

@@ -26,7 +26,13 @@ struct Entry {
 
 impl DomainTable {
     /// Adds a section. Sections are added in file order.
-    pub(crate) fn add(&mut self, patterns: Vec<DomainPattern>, explicit: bool, settings: Settings) {
+    pub(crate) fn add(
+        &mut self,
+        patterns: Vec<DomainPattern>,
+        explicit: bool,
+        mut settings: Settings,
+    ) {
+        settings.is_general = patterns.contains(&DomainPattern::Any);
         let index = u32::try_from(self.entries.len())
             .expect("a configuration has fewer than 2^32 sections");
         self.entries.push(Entry { settings, explicit });
@@ -75,17 +81,6 @@ impl DomainTable {
             .iter()
             .filter(move |(_, indices)| indices.iter().any(|i| is_setting[*i as usize]));
         found.map(|(pattern, _)| pattern)
-    }
-
-    /// Each domain that a section names, as `DOMAIN` or `[*.]DOMAIN`, with the section's settings.
-    pub(crate) fn named(&self) -> Vec<(&str, &Settings)> {
-        let mut found = Vec::new();
-        for (pattern, indices) in &self.by_pattern {
-            if let DomainPattern::Exact(name) | DomainPattern::DomainAndSubdomains(name) = pattern {
-                found.extend(indices.iter().map(|index| (name.as_str(), self.settings(*index))));
-            }
-        }
-        found
     }
 
     /// The index and the settings of each section.

@@ -17,6 +17,8 @@ pub(crate) struct Settings {
     /// Sorted by name. Most sections have a few lines, and there may be 100,000 sections, so a hash
     /// table for each would take most of the memory and time of a large configuration.
     by_name: Vec<(&'static str, Vec<Setting>)>,
+    /// Whether the section is `<domain *>`.
+    pub(crate) is_general: bool,
 }
 
 impl Settings {
@@ -63,18 +65,51 @@ impl Settings {
 pub(crate) struct View<'a> {
     scope: Scope,
     layers: Vec<&'a Settings>,
+    /// The directives that are not read from a layer.
+    masked: Vec<(&'a Settings, &'static str)>,
 }
 
 impl<'a> View<'a> {
     /// `layers` starts with the highest precedence. Defaults come from `scope`.
     pub(crate) fn new(scope: Scope, layers: Vec<&'a Settings>) -> Self {
-        Self { scope, layers }
+        Self { scope, layers, masked: Vec::new() }
+    }
+
+    /// The layers other than `<domain *>`.
+    pub(crate) fn specific(&self) -> impl Iterator<Item = &'a Settings> + use<'a, '_> {
+        self.layers.iter().copied().filter(|layer| !layer.is_general)
+    }
+
+    /// Whether the effective setting of a directive is in `<domain *>`.
+    pub(crate) fn is_general(&self, name: &str) -> bool {
+        self.layers.get(self.rank(name)).is_some_and(|layer| layer.is_general)
+    }
+
+    /// The view `shared`, overridden by those lines of the specific layers that apply in this view.
+    pub(crate) fn over(&self, mut shared: Self) -> Self {
+        for layer in self.specific() {
+            let names = layer.by_name.iter().map(|(name, _)| *name);
+            shared.masked.extend(names.filter(|it| self.is_general(it)).map(|it| (layer, it)));
+        }
+        shared.layers.splice(..0, self.specific());
+        shared
+    }
+
+    /// Ignores a directive in the specific layers.
+    pub(crate) fn mask(&mut self, name: &'static str) {
+        let layers: Vec<_> = self.specific().map(|layer| (layer, name)).collect();
+        self.masked.extend(layers);
+    }
+
+    fn of_layer(&self, layer: &'a Settings, name: &str) -> &'a [Setting] {
+        let is_masked = self.masked.iter().any(|it| std::ptr::eq(it.0, layer) && it.1 == name);
+        if is_masked { &[] } else { layer.all(name) }
     }
 
     /// All settings of a directive, taken from the first layer in which it is set.
     pub(crate) fn all(&self, name: &str) -> &'a [Setting] {
-        let found = self.layers.iter().map(|layer| layer.all(name)).find(|list| !list.is_empty());
-        found.unwrap_or(&[])
+        let mut lists = self.layers.iter().map(|layer| self.of_layer(layer, name));
+        lists.find(|list| !list.is_empty()).unwrap_or(&[])
     }
 
     /// The number of layers.
@@ -84,12 +119,12 @@ impl<'a> View<'a> {
 
     /// The index of the first layer that sets a directive, or the number of layers if none does.
     pub(crate) fn rank(&self, name: &str) -> usize {
-        self.layers.iter().take_while(|layer| layer.all(name).is_empty()).count()
+        self.layers.iter().take_while(|layer| self.of_layer(layer, name).is_empty()).count()
     }
 
     /// The view without the layers before the index `rank`.
     pub(crate) fn starting_at(&self, rank: usize) -> Self {
-        Self::new(self.scope, self.layers.iter().skip(rank).copied().collect())
+        Self { layers: self.layers.iter().skip(rank).copied().collect(), ..self.clone() }
     }
 
     /// The effective setting of a directive.

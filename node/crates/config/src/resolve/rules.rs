@@ -36,11 +36,13 @@ pub(crate) struct Rules {
     pub(crate) has_redirections: bool,
     /// The domains that `queue-to` names.
     pub(crate) queue_targets: HashSet<String>,
+    /// The rollup that the last MX lookup has found for a domain whose settings depend on it.
+    pub(crate) known_rollups: Arc<Mutex<HashMap<String, String>>>,
     /// Whether any virtual MTA has a cold virtual MTA to warm up.
     pub(crate) warms_up: bool,
     pub(crate) sources: SourceTable,
-    /// The recipients for which any client may send mail: `relay-domain`, `relay-address`, this
-    /// host's names, and the addresses of processors.
+    /// The recipients for which any client may send mail: `relay-domain`, `relay-address` and
+    /// the addresses of processors.
     pub(crate) relay: AddressSet,
     /// The settings of the pseudo-queue for processed bounces. The next field is the same for
     /// processed FBL complaints.
@@ -86,8 +88,9 @@ pub(crate) struct DomainLevels {
 }
 
 /// The key of the `<domain>` settings cache: the name of the virtual MTA, or else of its pool, if
-/// one of its sections matches, and the indices of the matching sections at each level.
-type CacheKey = (Option<String>, [Vec<u32>; 3]);
+/// one of its sections matches, and the indices of the matching sections at each level, for the
+/// queue's domain and for each whose settings it inherits.
+type CacheKey = (Option<String>, Vec<[Vec<u32>; 3]>);
 
 impl DomainLevels {
     pub(crate) fn new(
@@ -165,22 +168,22 @@ impl DomainLevels {
     pub(crate) fn settings(
         &self,
         domain: &str,
+        shared: &[String],
         vmta: &str,
-        build: impl FnOnce(&View<'_>) -> DomainSettings,
+        build: impl FnOnce() -> DomainSettings,
     ) -> Arc<DomainSettings> {
         let domain = domain_to_ascii(domain).unwrap_or_else(|| domain.to_lowercase());
         let tables = self.tables(vmta);
-        let matched = tables.map(|t| t.map(|t| t.matching(&domain)).unwrap_or_default());
-        let pool = || self.pool_of.get(vmta).filter(|_| !matched[1].is_empty()).cloned();
-        let owner = if matched[0].is_empty() { pool() } else { Some(vmta.to_owned()) };
+        let of = |name: &String| tables.map(|t| t.map(|t| t.matching(name)).unwrap_or_default());
+        let matched: Vec<_> = std::iter::once(&domain).chain(shared).map(of).collect();
+        let has = |level: usize| matched.iter().any(|indices| !indices[level].is_empty());
+        let pool = || self.pool_of.get(vmta).filter(|_| has(1)).cloned();
+        let owner = if has(0) { Some(vmta.to_owned()) } else { pool() };
         let key = (owner, matched);
         if let Some(known) = self.cache.lock().get(&key) {
             return known.clone();
         }
-        let layers = tables.iter().zip(&key.1).flat_map(|(table, indices)| {
-            table.iter().flat_map(|t| indices.iter().map(|i| t.settings(*i)))
-        });
-        let settings = Arc::new(build(&View::new(Scope::Domain, layers.collect())));
+        let settings = Arc::new(build());
         let mut cache = self.cache.lock();
         if cache.len() >= MAX_CACHED_QUEUES {
             cache.clear();

@@ -24,6 +24,12 @@ impl KeyGroup {
         Self::Secp521r1,
     ];
 
+    /// Whether the group is a hybrid with ML-KEM.
+    #[must_use]
+    pub const fn is_post_quantum(self) -> bool {
+        matches!(self, Self::X25519MlKem768 | Self::Secp256r1MlKem768)
+    }
+
     /// The name that OpenSSL and logs use.
     #[must_use]
     pub const fn name(self) -> &'static str {

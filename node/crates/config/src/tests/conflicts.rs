@@ -328,34 +328,6 @@ fn only_a_wide_network_makes_an_open_relay() {
 const ROLLUP: &str = "<mx-rollup-list>\nmx *.google.com google.rollup\n</mx-rollup-list>\n";
 
 #[test]
-fn the_settings_of_a_rolled_up_domain_are_reported() {
-    let limit = domain("gmail.com", "max-msg-rate 60/h");
-    let ignored = [("max-msg-rate", "for gmail.com: its mail is in the queue google.rollup")];
-    check(&[ROLLUP, &limit], &ignored);
-    check(&[ROLLUP, &vmta("v", &limit)], &ignored);
-    check(&[ROLLUP, &domain("[*.]gmail.com", "max-msg-rate 60/h")], &ignored);
-
-    let own_queue = domain("gmail.com", "disable-mx-rollup yes");
-    check(&[&limit], &[]);
-    check(&[ROLLUP, &limit, &own_queue], &[]);
-    check(&[ROLLUP, &limit, &vmta("v", &own_queue)], &[]);
-    check(&[ROLLUP, &limit, &domain("google.rollup", "max-msg-rate 60/h")], &[]);
-    check(&[ROLLUP, &domain("gmail.com", "dsn-format plain-text; use-starttls yes")], &[]);
-    check(&[ROLLUP, &domain("yahoo.com", "max-msg-rate 60/h")], &[]);
-}
-
-#[test]
-fn the_settings_of_a_redirected_domain_are_reported() {
-    let both = "queue-to b.example; max-smtp-out 2";
-    check(&[&domain("a.example", both)], &[("max-smtp-out", "in the queue b.example")]);
-    check(&["domain-macro m a.example, b.example\n", &domain("$m", both)], &[]);
-    let (all, limit) = (domain("*", "queue-to b.example"), domain("a.example", "max-smtp-out 2"));
-    check(&[&all, &limit], &[("max-smtp-out", "for a.example")]);
-    check(&[&all, &limit, &domain("a.example", "queue-to \"\"")], &[]);
-    check(&[&vmta("v", &all), &limit], &[]);
-}
-
-#[test]
 fn a_virtual_mta_without_a_key_is_reported_if_another_signs() {
     let (sign, new) = (domain("*", "dkim-sign yes"), vmta("new", "host-name new.example"));
     let keyless = [("<virtual-mta new", "has no DKIM key: unlike `old`")];
@@ -417,49 +389,6 @@ fn a_named_section_must_be_used() {
 }
 
 #[test]
-fn credentials_need_a_verified_certificate() {
-    let oauth = "auth-oauth-token-url https://id.example/t; auth-oauth-client-id c; \
-                 auth-oauth-client-secret s";
-    let verified = domain("*", "smtp-tls-ca-file /ca");
-    for (line, login) in [("auth-password", "auth-password p"), ("auth-oauth-token-url", oauth)] {
-        let relay = domain("a.example", &format!("smtp-hosts r.example; auth-username u; {login}"));
-        let warned = [(line, "r.example, whose certificate is not verified")];
-        check(&[&relay], &warned);
-        check(&[&relay, &domain("*", "require-starttls yes")], &warned);
-        check(&[&relay, &domain("b.example", "smtp-tls-ca-file /ca")], &warned);
-        check(&[&relay, &verified], &[]);
-    }
-}
-
-#[test]
-fn credentials_must_stay_with_their_smart_host() {
-    let login = "auth-username u; auth-password p; smtp-tls-ca-file /ca";
-    let route = "smtp-hosts relay.example; max-smtp-out unlimited";
-    let relay = format!("{route}; {login}");
-    let (all, direct) = (domain("*", &relay), domain("a.example", "smtp-hosts \"\""));
-    let to = |hosts| [("auth-password", hosts)];
-    check(&[&all, &direct], &to("the MX hosts for a.example"));
-    check(&[&all, &domain("a.example", "smtp-hosts other.example")], &to("other.example"));
-    check(&[&all, &vmta("v", &domain("*", "smtp-hosts \"\""))], &to("in virtual MTA v"));
-    check(&[&domain("[*.]a.example", &relay), &direct], &to("the MX hosts for a.example"));
-    check(&[&domain("*", login)], &to("the MX hosts for any domain"));
-    let routes = domain("*", route) + &direct;
-    check(&[&routes, &vmta("v", &domain("*", login))], &to("for a.example in virtual MTA v"));
-
-    check(&[&all], &[]);
-    check(&[&domain("a.example", login)], &[]);
-    check(&[&all, &domain("a.example", "type discard")], &[]);
-    check(&[&all, &direct, &domain("a.example", "auth-username \"\"; auth-password \"\"")], &[]);
-    check(&[&all, &domain("a.example", &format!("smtp-hosts other.example; {login}"))], &[]);
-    let safe = domain("*", "queue-to {relay}") + &domain("{relay}", &relay);
-    let safe = safe + &domain("a.example", "queue-to \"\"");
-    check(&[&safe], &[]);
-    let config = parse_valid(&safe);
-    assert_eq!(config.queue_domain("a.example", "v"), "a.example");
-    assert!(config.queue("a.example", "v").auth.is_none());
-}
-
-#[test]
 fn filters_and_address_lists_must_be_used() {
     let list = section("address-list l", "domain a.example");
     check(&[&list], &[("<address-list l", "nothing refers to it")]);
@@ -468,13 +397,6 @@ fn filters_and_address_lists_must_be_used() {
     let filter = section("content-filter f", "milter 127.0.0.1:11332");
     check(&[&filter], &[("<content-filter f", "no source uses it")]);
     check(&[&filter, &source("10/8", "content-filters f")], &[]);
-}
-
-#[test]
-fn the_national_domains_of_a_provider_are_known_without_dns() {
-    let rollup = section("mx-rollup-list", "mx *.olc.protection.outlook.com outlook.rollup");
-    let limit = domain("hotmail.co.uk", "max-msg-rate 60/h");
-    check(&[&rollup, &limit], &[("max-msg-rate", "in the queue outlook.rollup")]);
 }
 
 #[test]

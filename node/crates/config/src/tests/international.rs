@@ -25,7 +25,7 @@ fn lists_and_relay_rules_match() {
         "relay-domain [*.]{D}",
         "relay-address a@{D}",
         "relay-address /@{D}$/",
-        "host-name {D}",
+        "host-name {D}\nalias a b@c.example",
     ] {
         for_all_spellings(rule, |config, domain| config.relay_allowed("a", domain));
     }

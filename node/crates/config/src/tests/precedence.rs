@@ -228,7 +228,8 @@ fn relaying_is_for_local_names_listed_domains_and_addresses() {
          relay-address /^team-\\d+@x\\.example$/\n",
     );
     for (address, expected) in [
-        ("any@mx.example", true),
+        ("any@mx.example", false),
+        ("PostMaster@mx.example", true),
         ("any@a.sub.example", true),
         ("any@sub.example", false),
         ("boss@OTHER.example", true),

@@ -15,7 +15,6 @@ mod encryption;
 mod host_address;
 mod logins;
 mod queues;
-mod shared_queues;
 mod signing;
 mod submission;
 mod trusted_networks;

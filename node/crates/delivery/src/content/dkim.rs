@@ -128,8 +128,8 @@ impl Signer {
         Self { is_quiet: true, ..Self::new(self.directory.clone()) }
     }
 
-    /// Collects what [`Self::sign`] needs. Returns `None` if no signature is requested for the
-    /// message, and neither its tenant nor the operator signs it.
+    /// Collects what [`Self::sign`] needs. Returns `None` for an untrusted client's message, and
+    /// if no signature is requested and neither the tenant nor the operator signs it.
     pub(crate) fn input(
         &self,
         (config, settings): (Arc<Config>, Arc<DomainSettings>),
@@ -138,7 +138,7 @@ impl Signer {
         message: &Bytes,
         section: Option<&HeaderSection>,
     ) -> Option<SigningInput> {
-        let envelope = &stored.envelope;
+        let envelope = Some(&stored.envelope).filter(|it| it.is_trusted)?;
         let is_internal = envelope.origin == Origin::Internal;
         let mut tenant_keys = envelope.tenant.as_deref().map(|tenant| {
             let headers = Headers::parse(section.map_or(message, |s| &s.text));

@@ -7,6 +7,7 @@ use convoy_base::clock::Timestamp;
 use convoy_config::settings::AddDate;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::address::ReversePath;
+use convoy_message::annotation::METADATA_FIELD;
 use convoy_message::headers::Headers;
 use convoy_message::{Envelope, Origin, from_field, hops, received};
 
@@ -61,15 +62,14 @@ pub(crate) fn rewrite_headers(
     let feedback = feedback_id::field(config, envelope);
     let adds =
         included.is_some() || feedback.is_some() || envelope.names_vmta || envelope.dated_when_sent;
-    if settings.remove_headers.is_empty() && list.is_none() && !adds {
+    let removed = removed_fields(config, settings, envelope, feedback.is_some());
+    if removed.is_empty() && list.is_none() && !adds {
         return None;
     }
     let headers = Headers::parse(message);
     let is_kept =
         |field: &str| !settings.remove_headers.iter().any(|name| name.eq_ignore_ascii_case(field));
-    let replaced = feedback.is_some().then_some(feedback_id::FIELD);
-    let removed: Vec<&str> =
-        settings.remove_headers.iter().map(String::as_str).chain(replaced).collect();
+
     let mut text = headers.without(&removed);
     let new = list.and_then(|list| {
         from_field::with_domains(&Headers::parse(&text), |domain| list.author_domain(domain))
@@ -112,6 +112,19 @@ pub(crate) fn rewrite_headers(
     text.extend_from_slice(last.as_bytes());
     text.extend_from_slice(if was_body && adds { &b"\r\n"[..] } else { blank_line });
     Some(HeaderSection { text: text.into(), rest })
+}
+
+/// The fields of the stored message that are not sent.
+fn removed_fields<'a>(
+    config: &Config,
+    settings: &'a DomainSettings,
+    envelope: &Envelope,
+    has_feedback_id: bool,
+) -> Vec<&'a str> {
+    let has_metadata = matches!(envelope.origin, Origin::Api { .. }) && config.records_metadata();
+    let own =
+        [has_feedback_id.then_some(feedback_id::FIELD), has_metadata.then_some(METADATA_FIELD)];
+    settings.remove_headers.iter().map(String::as_str).chain(own.into_iter().flatten()).collect()
 }
 
 /// The offset just after the trace fields at the start of a header section.

@@ -22,7 +22,8 @@ fn limits(config: &Config) -> Limits {
 
 fn bounds(config: &Config, vmta: &str) -> Vec<LimitSpec> {
     let queue = QueueName { domain: "x.example".into(), vmta: vmta.into() };
-    QueueLimits::new(config, &config.queue(&queue.domain, vmta), &queue).connections
+    QueueLimits::new(config, &SourceLimits::new(&config.queue(&queue.domain, vmta), &queue))
+        .connections
 }
 
 async fn acquire(limits: &Limits, bounds: &[LimitSpec]) -> Permit {
@@ -299,7 +300,7 @@ fn per_source_limits_are_resolved_from_the_settings() {
     let rates = limits.messages("10.2.2.3".parse().unwrap());
     assert_eq!(rates[0].key.as_str(), "source-ip-max-msg-rate x.example/{default} 10.2.2.3");
     assert!(limits.messages("192.0.2.1".parse().unwrap()).is_empty());
-    assert_eq!(QueueLimits::new(&config, &settings, &queue).batch_max, 20);
+    assert_eq!(QueueLimits::new(&config, &SourceLimits::new(&settings, &queue)).batch_max, 20);
 }
 
 #[test]
@@ -345,7 +346,7 @@ fn volumes_and_new_connections_have_limits_of_their_own() {
         (queue, settings)
     };
     let (name, settings) = queue("x.example/v");
-    let limits = QueueLimits::new(&config, &settings, &name);
+    let limits = QueueLimits::new(&config, &SourceLimits::new(&settings, &name));
     let expected =
         ["max-data-volume-rate x.example/v 5120", "max-smtp-data-volume-rate */v 1073741824"];
     assert_eq!(names(&limits.volumes), expected);
@@ -356,7 +357,7 @@ fn volumes_and_new_connections_have_limits_of_their_own() {
     let of_source = SourceLimits::new(&settings, &name).volumes("10.0.0.1".parse().unwrap());
     assert_eq!(names(&of_source), ["source-ip-max-data-volume-rate x.example/v 10.0.0.1 1024"]);
     let (name, settings) = queue("y.example");
-    let limits = QueueLimits::new(&config, &settings, &name);
+    let limits = QueueLimits::new(&config, &SourceLimits::new(&settings, &name));
     assert_eq!(names(&limits.charged_upfront), ["max-connect-rate y.example/{default} 9"]);
     assert!(!limits.needs_sizes && limits.volumes.is_empty());
 }
@@ -376,4 +377,27 @@ fn a_host_has_limits_for_each_source_address() {
     assert_eq!(names("mx.example", "192.0.2.9"), [by_name, by_address]);
     assert_eq!(names("mx.example", "198.51.100.1"), [by_name]);
     assert!(names("mx.test", "198.51.100.1").is_empty());
+}
+
+#[test]
+fn a_domain_shares_the_limits_that_its_own_lines_do_not_raise() {
+    let text = "<domain a.example>\nqueue-to {all}\nmax-smtp-out 9\nmax-msg-rate 60/h\n</domain>\n\
+        <domain {all}>\nsmtp-hosts r.example\nmax-smtp-out 5\nmax-msg-rate 2/m\nmax-connect-rate 5/m\n</domain>\n";
+    let (config, queue) = (Config::from_text(text).unwrap(), "a.example/v".parse().unwrap());
+    let settings = |queue: &QueueName| config.queue(&queue.domain, &queue.vmta);
+    let shared =
+        config.shared_queues(&queue).into_iter().map(|it| (it.clone(), Some(settings(&it))));
+    let (shared, own) = (Vec::from_iter(shared), settings(&queue));
+    let limits = QueueLimits::new(&config, &SourceLimits::new(&own, &queue).sharing(&shared));
+    let all = [limits.connections, limits.messages, limits.connects].concat();
+    assert_eq!(
+        Vec::from_iter(all.iter().map(|it| (it.key.as_str(), it.units))),
+        [
+            ("max-smtp-out a.example/v", 9),
+            ("max-msg-rate a.example/v", 60),
+            ("max-msg-rate {all}/v", 2),
+            ("max-connect-rate a.example/v", 5),
+            ("max-connect-rate {all}/v", 5),
+        ]
+    );
 }

@@ -3,6 +3,7 @@
 
 use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::Config;
+use convoy_proto::tenant_lists::is_closed;
 
 /// A virtual MTA, and the pool through which the tenant may use it.
 pub(super) type Route<'a> = (&'a str, Option<&'a str>);
@@ -15,7 +16,7 @@ pub(super) fn choose<'a>(
     own: &'a str,
     turn: usize,
 ) -> Route<'a> {
-    if allowed.is_some_and(<[String]>::is_empty) {
+    if allowed.is_some_and(|list| !is_closed(list)) {
         return (DEFAULT_VMTA, None);
     }
     let routes: Vec<Vec<Route<'a>>> =

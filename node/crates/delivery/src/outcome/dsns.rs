@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{DEFAULT_VMTA, MessageId, QueueName};
+use convoy_config::settings::DeliveryType;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::dsn::{self, Dsn, DsnRecipient, DsnTemplates, Kind};
@@ -49,6 +50,7 @@ fn copy(attempt: &Attempt<'_>, to: &Address) -> Submission {
         dated_when_sent: envelope.dated_when_sent,
         tenant: envelope.tenant.clone(),
         transactional: envelope.transactional,
+        is_trusted: envelope.is_trusted,
         ..own
     };
     Submission::new(envelope, body.clone())
@@ -116,7 +118,7 @@ pub(crate) fn build_dsn(
     let Attempt { config, settings, stored, body, path, now, .. } = *attempt;
     let sender = stored.envelope.sender.address()?;
     let id = MessageId::new(now, rand::random());
-    let outcomes: Vec<_> = results.iter().map(|one| outcome_for_sender(settings, one)).collect();
+    let outcomes: Vec<_> = results.iter().map(|one| outcome_for_sender(attempt, one)).collect();
     let reported = results.iter().zip(&outcomes).map(|(result, outcome)| DsnRecipient {
         recipient: stored.position(result.recipient),
         outcome,
@@ -128,7 +130,8 @@ pub(crate) fn build_dsn(
         id,
         envelope: &stored.envelope,
         reported: reported.collect(),
-        original: body,
+        // Anyone can give a third party as the sender, who would get the text with our signature.
+        original: if stored.envelope.is_trusted { body } else { &[] },
         host_name: &config.server.host_name,
         from: config.server.dsn_from.as_deref(),
         default_return: Ret::Headers,
@@ -162,10 +165,18 @@ pub(crate) fn build_dsn(
 
 /// The outcome as shown to the sender, after applying `replace-smtp-421-service-response`.
 fn outcome_for_sender<'a>(
-    settings: &DomainSettings,
+    Attempt { settings, stored, .. }: &Attempt<'_>,
     result: &'a RecipientResult,
 ) -> Cow<'a, Outcome> {
     let outcome = &result.outcome;
+    // The output of a program or a web server is internal.
+    if !stored.envelope.is_trusted && settings.delivery_type != DeliveryType::Smtp {
+        return Cow::Owned(Outcome {
+            reason: String::new(),
+            mta: String::new(),
+            ..outcome.clone()
+        });
+    }
     // A bounce processor that matches text would bar the address for the reply of a wave.
     if result.reason.is_some_and(Reason::is_wave) {
         return Cow::Owned(Outcome { reply: String::new(), ..outcome.clone() });

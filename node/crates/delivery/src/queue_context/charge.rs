@@ -16,7 +16,9 @@ use crate::shaping::MAX_RATE_WAIT;
 impl QueueContext {
     /// The limits of the queue's source addresses.
     pub(crate) fn source_limits(&self) -> SourceLimits<'_> {
-        SourceLimits::new(&self.settings, &self.name).shaped_by(&self.shared.shaping)
+        SourceLimits::new(&self.settings, &self.name)
+            .sharing(&self.shared_queues)
+            .shaped_by(&self.shared.shaping)
     }
 
     /// Charges a batch to the rates of the queue and of `source` if they allow it now. Otherwise

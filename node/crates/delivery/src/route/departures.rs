@@ -60,7 +60,7 @@ impl Departures for ConfiguredDepartures {
         let sources = hosts.iter().flat_map(SourceHost::of_nodes).copied().collect();
         let host = match settings.smtp_hosts.first() {
             Some(preferred) => preferred.iter().map(name_of).min(),
-            None => self.preferred_host(&queue.domain),
+            None => self.preferred_host(&config.mx_domain(&queue.domain, &queue.vmta)),
         };
         Departure::Direct { sources, host }
     }

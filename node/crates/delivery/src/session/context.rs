@@ -116,7 +116,7 @@ impl SessionContext {
         // What happens behind a proxy says nothing about a node.
         let is_proxied = self.sources().first().is_some_and(|source| source.way.is_some());
         let Some(nodes) = self.shared.routing.nodes().filter(|_| !is_proxied) else { return };
-        let domain = domain.unwrap_or(&self.queue.domain).to_owned();
+        let domain = domain.unwrap_or(&self.mx_domain).to_owned();
         let is_from_dns = self.settings.smtp_hosts.is_empty() && !domain.starts_with('[');
         nodes.observe(Observation { domain, is_from_dns, path, error: error.map(str::to_owned) });
     }

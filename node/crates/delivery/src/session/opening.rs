@@ -186,7 +186,8 @@ pub(crate) struct HostAttempt<'a> {
     pub(super) success: Option<TlsEvent>,
     /// The latest result for TLS reports, with its detail.
     pub(super) tls_result: (TlsRptResult, String),
-    /// A description of the TLS failure, if there was one. The host is added to the list of hosts
+    pub(super) began: Instant,
+    /// A description of the TLS failure, if it is a lasting one. The host is added to the list of hosts
     /// with broken TLS once a plaintext connection succeeds.
     pub(super) broken: Option<String>,
     /// Whether connections begin with HELO, because EHLO has failed.
@@ -226,6 +227,7 @@ impl<'a> HostAttempt<'a> {
             offered: None,
             success: None,
             tls_result: (TlsRptResult::Nothing, String::new()),
+            began: monotonic(),
             broken: None,
             skips_ehlo: false,
             in_clear: None,

@@ -298,7 +298,7 @@ pub(super) async fn fail(
         let Outcome { status, reply, .. } = failure.outcome();
         let is_about_message = reply.is_empty() && status.1 == 7;
         let (domain, host) =
-            (purpose.domain.unwrap_or(&session.queue.domain), path.destination_ip.parse().ok());
+            (purpose.domain.unwrap_or(&session.mx_domain), path.destination_ip.parse().ok());
         if is_about_message || session.shared.routing.confirms_alone(domain, host).await {
             path.is_unconfirmed = false;
         } else {
@@ -347,7 +347,7 @@ async fn limit_without_mx(
     failure: &mut QueueFailure,
 ) {
     let BounceUponNoMx::After(after) = session.settings.bounce_upon_no_mx else { return };
-    let domain = purpose.domain.unwrap_or(&session.queue.domain).to_owned();
+    let domain = purpose.domain.unwrap_or(&session.mx_domain).to_owned();
     let resolver = session.policy_lookup(purpose.require).resolver();
     if failure.kind == FailureKind::Retry
         && !plan::is_configured(&session.config, &session.settings, &domain)
@@ -573,7 +573,7 @@ fn no_route(
     plan::NoRoute { error, is_unanswered, lacks_family }: plan::NoRoute,
 ) -> OpenError {
     let asker = session.policy_lookup(purpose.require);
-    let domain = purpose.domain.unwrap_or(&session.queue.domain);
+    let domain = purpose.domain.unwrap_or(&session.mx_domain);
     let text = format!("cannot resolve {domain}: {error}");
     transcript.write(LineKind::Resolution, &text);
     session.event(&text);

@@ -11,8 +11,8 @@ use convoy_message::{Class, Status};
 use convoy_smtp::client::{Event, Failure, Phase};
 use convoy_tls::connector::{Established, HandshakeError, HandshakeFailure};
 use convoy_tls::policy::{
-    self, Decision, HandshakeResult, PlaintextReason, RequiredVerification, ReuseError,
-    ServerAuthentication, SkipHost, Step, TlsRptResult,
+    self, Decision, HandshakeResult, PlaintextReason, ReuseError, ServerAuthentication, SkipHost,
+    Step, TlsRptResult,
 };
 
 use self::tls_skip::{to_queue_failure, with_detail};
@@ -24,6 +24,7 @@ use crate::outcome::judge::Verdict;
 use crate::outcome::queue_failure::QueueFailure;
 use crate::smtp_connection::SmtpConnection;
 use crate::smtp_connection::driver::{Driver, Stream};
+use crate::tls::post_quantum;
 
 /// Secures a connection on which the greeting comes next. Returns the extensions that the server
 /// has offered.
@@ -47,6 +48,12 @@ pub(super) async fn accept(
     link: SmtpConnection,
 ) -> Result<SmtpConnection, HostError> {
     host.remember_broken();
+    if host.path.tls.is_some() {
+        host.session.shared.tls.broken_hosts.succeeded(host.candidate.address);
+    }
+    if host.session.has_credentials() {
+        host.session.shared.tls.unverified_logins.lock().remove(&host.session.queue);
+    }
     host.login.succeeded();
     host.check_requiretls(link).await.map_err(|failure| host.ended(failure, false))
 }
@@ -200,6 +207,10 @@ impl HostAttempt<'_> {
         let Decision { step, told: rpt_result } = self.tls_policy.decide(event);
         self.observed.decided(event, step, why);
         self.report_tls(rpt_result, why);
+        let broken_hosts = &self.session.shared.tls.broken_hosts;
+        let is_lasting = event == policy::Event::HandshakeFailed
+            && (broken_hosts.failed(self.candidate.address, self.began)
+                || self.observed.incompatibility.is_some());
         match step {
             Step::StartTls | Step::GoOn => {}
             Step::ClearHere(clear) => {
@@ -208,7 +219,7 @@ impl HostAttempt<'_> {
                 self.transcript.write(LineKind::Tls, &text);
             }
             Step::ClearOnNewConnection(clear) => {
-                return Err(self.fall_back_to_plaintext(clear, why));
+                return Err(self.fall_back_to_plaintext(clear, why, is_lasting));
             }
             Step::Leave(leave) => return Err(self.policy_failure(leave, event, why)),
         }
@@ -216,11 +227,16 @@ impl HostAttempt<'_> {
     }
 
     /// Handles a TLS failure for which the policy allows a plaintext fallback.
-    fn fall_back_to_plaintext(&mut self, clear: PlaintextReason, why: &str) -> AttemptError {
+    fn fall_back_to_plaintext(
+        &mut self,
+        clear: PlaintextReason,
+        why: &str,
+        is_lasting: bool,
+    ) -> AttemptError {
         let text = format!("TLS with {} failed, falling back to plaintext: {why}", self.mta());
         self.transcript.write(LineKind::Tls, &format!("tls:{text}"));
         self.session.event(&text);
-        self.broken = Some(why.to_owned());
+        self.broken = is_lasting.then(|| why.to_owned());
         if self.session.failures > 0 {
             // The queue has failed before, so list the host as having broken TLS now, without
             // waiting for plaintext to succeed. Otherwise a server that refuses an immediate second
@@ -236,14 +252,20 @@ impl HostAttempt<'_> {
     fn remember_broken(&mut self) {
         let Some(why) = self.broken.take() else { return };
         let memory = self.session.config.server.tls_broken_host_memory;
-        let verifies = self.tls_policy.situation.rule().demand != RequiredVerification::Nothing;
         let Candidate { host, address, .. } = &self.candidate;
-        self.session.shared.tls.broken_hosts.remember(*address, verifies, host, &why, memory);
+        self.session.shared.tls.broken_hosts.remember(*address, host, &why, memory);
     }
 
     fn policy_failure(&self, leave: SkipHost, event: policy::Event, why: &str) -> AttemptError {
         let reason = with_detail(&leave.text(), why);
         self.transcript.write(LineKind::Tls, &format!("tls:{reason}"));
+        if self.tls_policy.situation.guards_credentials
+            && matches!(event, policy::Event::Unverified(_))
+        {
+            let (queue, text) =
+                (self.session.queue.clone(), format!("{}: {why}", self.candidate.host));
+            self.session.shared.tls.unverified_logins.lock().insert(queue, text);
+        }
         let set_aside = self.tls_policy.situation.set_aside().decide(event);
         let failure = to_queue_failure(leave, reason, self.mta());
         if matches!(set_aside.step, Step::Leave(_)) {
@@ -280,8 +302,9 @@ impl HostAttempt<'_> {
     async fn handshake(&mut self, driver: &mut Driver) -> Result<(), AttemptError> {
         let failed = policy::Event::HandshakeFailed;
         let (tls, settings) = (&self.session.shared.tls, &self.session.settings.tls);
-        let post_quantum = tls.post_quantum.settings(settings, &self.candidate.host, monotonic());
-        let connector = match tls.connectors.get(post_quantum.as_ref().unwrap_or(settings)) {
+        let (settings, has_share) =
+            tls.post_quantum.settings(settings, &self.candidate.host, monotonic());
+        let connector = match tls.connectors.get(&settings) {
             Ok(connector) => connector,
             Err(error) => {
                 tracing::error!("cannot use the TLS settings of {}: {error}", self.session.queue);
@@ -300,8 +323,9 @@ impl HostAttempt<'_> {
         };
         self.offered = handshake.offered();
         // A session to resume shows that the share has worked, so the session is suspected first.
-        let suspects_share = post_quantum.is_some() && self.offered.is_none();
+        let suspects_share = has_share && self.offered.is_none();
         let limit = self.tls_policy.handshake_timeout(&self.session.settings);
+        let limit = if suspects_share { limit.min(post_quantum::TIMEOUT) } else { limit };
         match tokio::time::timeout(limit, handshake.run_watched(stream)).await {
             Ok(Ok((stream, established))) => {
                 self.offered = self.offered.take().filter(|_| established.resumed);

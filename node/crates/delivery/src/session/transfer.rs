@@ -12,7 +12,7 @@ use super::outgoing::{MessageSource, NextMessage, PreparedMessage, SigningMessag
 use super::record::pending::PendingCommits;
 use super::send::failover::Failover;
 use super::send::prepare::{complete, load, must_close, start_job};
-use super::send::{self, fit, internal_hosts, no_attempt, personal, spf_check};
+use super::send::{self, domains, fit, internal_hosts, no_attempt, personal, spf_check};
 use super::stages::{self, AfterTransaction};
 use super::{reconnect, watched};
 use crate::messages::{Batch, BatchEnd};
@@ -117,6 +117,7 @@ async fn prepare(
     if let Some(end) = no_attempt::defer_if_unscheduled(session, &batch, &loaded).await {
         return Err(ready(end));
     }
+    domains::move_out_of_target(session, &batch, &mut loaded).await.map_err(ready)?;
     let require = loaded.stored.envelope.require_tls;
     // Reconnect before the transaction begins. A leadership transfer waits for transactions in
     // flight, and should not also have to wait for a new connection.

@@ -69,8 +69,10 @@ async fn a_refusal_of_plaintext_defers_mail_and_makes_the_next_connection_try_tl
     let rcpt = vec![("strict", "550 Encryption required"), ("gone", "550 5.1.1 no such user")];
     let sink = Sink::start(Behaviour { rcpt, tls: Tls::Hangs, ..Behaviour::default() }).await;
     let site = by_mx(&sink, "max-msg-per-connection 1");
-    assert_eq!(outcome(&site, to(&["gone@x.example"])).await.class, Class::Bounced);
-    assert_eq!(site.delivery.broken_tls().len(), 1);
+    for listed in [0, 0, 1] {
+        assert_eq!(outcome(&site, to(&["gone@x.example"])).await.class, Class::Bounced);
+        assert_eq!(site.delivery.broken_tls().len(), listed);
+    }
     let refused = outcome(&site, to(&["strict@x.example"])).await;
     assert_eq!((refused.class, refused.status), (Class::Deferred, Status(4, 7, 0)));
     assert!(refused.reason.contains("TLS with the server failed"), "{refused:?}");

@@ -134,7 +134,7 @@ async fn implicit_tls_is_recorded_and_its_connection_is_reused() {
     assert_eq!([relay.count("connect"), relay.count("STARTTLS"), relay.count("DATA")], [1, 0, 2]);
     let row = site.queue.inspect(|state| state.rows().remove(1));
     let fields = [row.dlv_tls_protocol, row.dlv_tls_policy, row.dlv_tls_verdict, row.dlv_tls_group];
-    assert_eq!(fields, ["TLSv1.3", "encrypt", "Untrusted", "X25519"]);
+    assert_eq!(fields, ["TLSv1.3", "encrypt", "Untrusted", "X25519MLKEM768"]);
     assert_eq!(site.delivery.tls_since_start().encrypted, 1);
 }
 
@@ -157,7 +157,7 @@ async fn implicit_tls_never_falls_back_to_plaintext() {
     let site = Harness::start(&implicit(sink.address, "tls-fallback at-once"));
     let why = deferral(&site, Message::default()).await;
     assert!(why.contains("implicit TLS handshake failed") && why.contains("not TLS"), "{why}");
-    assert_eq!((sink.connections(), site.delivery.broken_tls().len()), (1, 0));
+    assert_eq!((sink.connections(), site.delivery.broken_tls().len()), (2, 0));
 }
 
 #[actix_rt::test]
@@ -184,7 +184,11 @@ async fn an_incompatible_server_is_counted_by_cause() {
         let why = deferral(&site, Message::default()).await;
         assert!(why.contains(cause.label()), "{why}");
         let stats = site.delivery.tls_since_start();
-        assert_eq!((cause.count_in(&stats), stats.failures.len()), (1, 1));
+        assert_eq!(
+            (cause.count_in(&stats), stats.failures.len()),
+            (1, 2),
+            "one for each ClientHello"
+        );
     }
 }
 
@@ -221,7 +225,10 @@ async fn the_next_mechanism_is_tried_after_a_refusal_or_a_hang_up() {
         .await;
         let patterns = "<smtp-pattern-list p>\nreply /^535/ bounce-queue\n</smtp-pattern-list>\n";
         let rest = "auth-username ann\nauth-password sesame\nsmtp-pattern-list p";
-        let site = Harness::start(&format!("{patterns}{}", relay.section(rest)));
+        let site = Harness::start(&format!(
+            "{patterns}{}",
+            relay.section(&format!("{rest}\n{}", relay.trusting("ca.pem")))
+        ));
         site.send(Message::default()).await;
         let counts = [relay.count("connect"), relay.count("AUTH"), relay.count("DATA")];
         assert_eq!(counts, [connections, 2, 1], "{refusal}");
@@ -256,7 +263,10 @@ fn with_oauth(endpoint: &WebServer, relay: &Relay, rest: &str) -> Harness {
         endpoint.port
     );
     let ca_file = endpoint.authorities.display();
-    Harness::start(&format!("https-ca-file {ca_file}\n{}", relay.section(&oauth)))
+    Harness::start(&format!(
+        "https-ca-file {ca_file}\n{}",
+        relay.section(&format!("{}\n{oauth}", relay.trusting("ca.pem")))
+    ))
 }
 
 #[actix_rt::test]
@@ -283,6 +293,17 @@ async fn a_token_that_is_refused_at_mail_is_replaced() {
     site.queue.submit(Message::default());
     site.queue.until(|state| state.outcomes().get(1).cloned()).await;
     assert_eq!((relay.count("DATA"), endpoint.requests.lock().len()), (1, 2));
+}
+
+#[actix_rt::test]
+async fn credentials_go_only_to_a_verified_host() {
+    let (endpoint, relay) = provider("XOAUTH2 PLAIN", "valid-token").await;
+    let password = Harness::start(&relay.section("auth-username ann\nauth-password hush"));
+    for site in [password, with_oauth(&endpoint, &relay, "smtp-tls-ca-file \"\"")] {
+        let why = deferral(&site, Message::default()).await;
+        assert!(why.starts_with("4.7.5") && why.contains("smtp-tls-ca-file"), "{why}");
+        assert_eq!((relay.count("AUTH"), site.delivery.unverified_logins().len()), (0, 1));
+    }
 }
 
 #[actix_rt::test]

@@ -18,7 +18,7 @@ async fn starttls_is_used_when_offered() {
 #[actix_rt::test]
 async fn opportunistic_tls_falls_back_to_plaintext_in_the_same_attempt() {
     for (tls, connections) in
-        [(Tls::NotOffered, 1), (Tls::Refused, 1), (Tls::Garbage, 2), (Tls::Hangs, 2)]
+        [(Tls::NotOffered, 1), (Tls::Refused, 1), (Tls::Garbage, 3), (Tls::Hangs, 2)]
     {
         let sink = sink_with(tls).await;
         let site = Harness::start(&domain("x.example", &sink, "use-starttls yes"));
@@ -29,11 +29,13 @@ async fn opportunistic_tls_falls_back_to_plaintext_in_the_same_attempt() {
             assert_eq!((state.reports.len(), state.records.len()), (1, 0));
             assert_eq!(state.rows()[0].dlv_tls_protocol, "");
         });
-        site.until_idle("x.example").await;
-        // A host whose handshake failed is remembered, so the second message needs only one
-        // connection.
-        site.send(Message::default()).await;
-        assert_eq!((sink.messages().len(), sink.connections()), (2, connections + 1));
+        // After three failures the host is remembered, and a message needs only one connection.
+        for more in [connections.min(2), connections.min(2), 1] {
+            site.until_idle("x.example").await;
+            let before = sink.connections();
+            site.send(Message::default()).await;
+            assert_eq!(sink.connections(), before + more);
+        }
     }
 }
 
@@ -63,7 +65,7 @@ async fn a_server_with_broken_tls_that_refuses_an_immediate_reconnect_still_gets
     let sink = Sink::start(behaviour).await;
     let site = Harness::start(&domain("x.example", &sink, "use-starttls yes\n retry-after 1s"));
     site.across_retries(site.send(Message::default())).await;
-    assert_eq!(sink.connections(), 5, "the third attempt starts in plaintext");
+    assert_eq!(sink.connections(), 7, "the fourth attempt starts in plaintext");
 }
 
 #[actix_rt::test]
@@ -75,6 +77,8 @@ async fn required_tls_never_falls_back_to_plaintext() {
         (Tls::Hangs, "4.7.5", "connection closed by the server"),
     ];
     for (tls, status, reason) in cases {
+        // A failed handshake is repeated with a smaller ClientHello.
+        let connections = if matches!(tls, Tls::Garbage) { 2 } else { 1 };
         let sink = sink_with(tls).await;
         let site = Harness::start(&domain("x.example", &sink, "require-starttls yes"));
         site.queue.submit(Message::default());
@@ -84,13 +88,13 @@ async fn required_tls_never_falls_back_to_plaintext() {
         assert!(row.dsn_diag.contains(reason), "{row:?}");
         assert_eq!(row.queue, "x.example/{default}");
         assert!(sink.messages().is_empty());
-        assert_eq!(sink.connections(), 1);
+        assert_eq!(sink.connections(), connections);
         site.queue.inspect(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 0)));
     }
 }
 
 #[actix_rt::test]
-async fn an_untrusted_certificate_causes_a_deferral_or_a_plaintext_fallback() {
+async fn an_untrusted_certificate_causes_a_deferral_or_unverified_tls() {
     let directory = tempfile::tempdir().unwrap();
     let roots = directory.path().join("roots.pem");
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
@@ -106,5 +110,5 @@ async fn an_untrusted_certificate_causes_a_deferral_or_a_plaintext_fallback() {
     assert!(sink.messages().is_empty());
     let tolerant = Harness::start(&domain("x.example", &sink, &ca));
     tolerant.send(Message::default()).await;
-    assert!(!sink.messages()[0].encrypted);
+    assert!(sink.messages()[0].encrypted);
 }

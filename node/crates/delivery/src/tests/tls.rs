@@ -165,7 +165,10 @@ async fn a_matching_tlsa_record_authenticates_the_server() {
     let site = Harness::start(&sink, table, StsAnswer::None, "use-dane yes");
     let row = site.delivered(RequireTls::Unasked).await;
     assert_eq!(policy_and_result(&row), ("dane", "Verified"));
-    assert_eq!((row.dlv_tls_protocol.as_str(), row.dlv_tls_group.as_str()), ("TLSv1.3", "X25519"));
+    assert_eq!(
+        (row.dlv_tls_protocol.as_str(), row.dlv_tls_group.as_str()),
+        ("TLSv1.3", "X25519MLKEM768")
+    );
     assert!(sink.messages()[0].encrypted);
     let records = identity.record(true).iter().map(ToString::to_string).collect();
     assert_eq!(site.reported(), [(PolicyUsed::Tlsa { records }, Outcome::Success)]);
@@ -592,14 +595,11 @@ fn hosted_at(host: &str) -> FakeResolver {
 }
 
 #[actix_rt::test]
-async fn the_post_quantum_group_is_used_with_the_providers_that_support_it() {
+async fn the_post_quantum_group_is_used_unless_the_groups_lack_it() {
     let sink = Identity::new().sink("").await;
-    for (host, line, group) in [
-        ("aspmx.l.google.com", "", "X25519MLKEM768"),
-        ("mta6.am0.yahoodns.net", "", "X25519MLKEM768"),
-        ("aspmx.l.google.com", "smtp-tls-groups P-256:X25519MLKEM768", "P-256"),
-        (HOST, "", "X25519"),
-    ] {
+    for (host, line, group) in
+        [(HOST, "", "X25519MLKEM768"), (HOST, "smtp-tls-groups P-256:X25519", "P-256")]
+    {
         let rest = format!("use-starttls yes\n{line}");
         let site = Harness::start(&sink, hosted_at(host), StsAnswer::None, &rest);
         assert_eq!(site.delivered(RequireTls::Unasked).await.dlv_tls_group, group, "{host}");
@@ -639,7 +639,7 @@ async fn a_path_that_breaks_on_the_post_quantum_share_still_carries_tls() {
             }
         });
         let site = Harness::start(&sink, hosted_at("aspmx.l.google.com"), StsAnswer::None, line);
-        assert_eq!(site.delivered(RequireTls::Unasked).await.dlv_tls_group, "X25519", "{line}");
+        assert_eq!(site.delivered(RequireTls::Unasked).await.dlv_tls_group, "P-384", "{line}");
         assert!(sink.messages()[0].encrypted && site.delivery.broken_tls().is_empty());
         assert_eq!(sink.connections(), 2);
     }

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::serial::Mutex;
 use convoy_state::api::Meta;
 use convoy_state::meta::model::{BrokenHost, Change, Cluster};
@@ -22,6 +22,8 @@ use crate::runtime::Runtime;
 
 /// Maximum number of hosts that this node keeps in addition to those in the cluster state.
 const LOCAL_MAX: usize = 4096;
+/// How many handshakes with a host must fail in a row, unless its TLS is certainly incompatible.
+const FAILURES_IN_A_ROW: u8 = 3;
 /// Maximum number of hosts in one proposal.
 const BATCH: usize = 64;
 /// Interval between proposals, during which the next batch accumulates.
@@ -33,7 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum length of a stored reason or host name, in characters.
 const TEXT_MAX: usize = 200;
 
-/// The host's address, and whether certificate verification was required.
+/// The host's address, and whether verification was required, which only 0.6 records.
 type Key = (SocketAddr, bool);
 
 fn key(host: &BrokenHost) -> Key {
@@ -52,6 +54,8 @@ struct LocalHosts {
     ignored_before: Timestamp,
     /// When each of these hosts last refused plaintext. Its failures up to that time are ignored.
     refused_plaintext_at: BoundedMap<SocketAddr, Timestamp, LOCAL_MAX>,
+    /// How many handshakes with each host have failed since the last success, and when the last did.
+    failures: BoundedMap<SocketAddr, (u8, Instant), LOCAL_MAX>,
 }
 
 #[derive(Clone, Debug)]
@@ -63,9 +67,7 @@ struct LocalEntry {
 impl LocalHosts {
     /// Adds a host. Returns true if it is new and needs to be proposed.
     fn remember(&mut self, host: BrokenHost, cluster: &Cluster, now: Timestamp) -> bool {
-        // Do not replace an existing entry for this address, even if it has a different host name.
-        // Otherwise several names of one address would keep replacing each other.
-        if host.until <= now || self.known(cluster, key(&host), None, now).is_some() {
+        if host.until <= now || self.known(cluster, key(&host), now).is_some() {
             return false;
         }
         if self.own.len() >= LOCAL_MAX {
@@ -78,22 +80,18 @@ impl LocalHosts {
         true
     }
 
-    /// Looks up an unexpired entry. If verification was required, `name` must match too: a
-    /// certificate that failed for one name may be valid for another name at the same address.
+    /// Looks up an unexpired entry.
     fn known<'a>(
         &'a self,
         cluster: &'a Cluster,
         key: Key,
-        name: Option<&str>,
         now: Timestamp,
     ) -> Option<&'a BrokenHost> {
         let refused_at = self.refused_plaintext_at.get(&key.0).copied();
         let counts = |host: &&BrokenHost| {
-            let same =
-                !host.verifies || name.is_none_or(|name| host.name.eq_ignore_ascii_case(name));
             let is_recent =
                 host.at >= self.ignored_before && refused_at.is_none_or(|at| host.at > at);
-            host.until > now && is_recent && same
+            host.until > now && is_recent
         };
         let own = self.own.get(&key).map(|own| &own.host).filter(counts);
         own.or_else(|| cluster.broken_tls.get(&key).filter(counts))
@@ -157,19 +155,27 @@ impl BrokenHosts {
         self.meta.get().map(|meta| Arc::clone(&meta.cluster().borrow())).unwrap_or_default()
     }
 
-    /// Lists a host as broken for the duration `memory`, keyed by its address and by whether
-    /// verification was required.
-    pub(crate) fn remember(
-        &self,
-        host: SocketAddr,
-        verifies: bool,
-        name: &str,
-        reason: &str,
-        memory: Duration,
-    ) {
+    /// Counts a failed handshake, and returns whether enough have failed in a row to list the host.
+    /// Attempts that overlap count once, because one passing fault can end them all.
+    pub(crate) fn failed(&self, host: SocketAddr, began: Instant) -> bool {
+        let mut memory = self.memory.lock();
+        let (count, last) = memory.failures.get_or_insert_with(host, || (0, began));
+        if began >= *last {
+            (*count, *last) = (count.saturating_add(1), monotonic());
+        }
+        *count >= FAILURES_IN_A_ROW
+    }
+
+    /// Records that TLS with the host works.
+    pub(crate) fn succeeded(&self, host: SocketAddr) {
+        self.memory.lock().failures.remove(&host);
+    }
+
+    /// Lists a host as broken for the duration `memory`.
+    pub(crate) fn remember(&self, host: SocketAddr, name: &str, reason: &str, memory: Duration) {
         let at = Timestamp::now();
         let (name, reason, until) = (shortened(name), shortened(reason), at + memory);
-        let host = BrokenHost { host, verifies, until, name, reason, at };
+        let host = BrokenHost { host, verifies: false, until, name, reason, at };
         if self.memory.lock().remember(host, &self.cluster(), at) {
             self.has_pending.notify_one();
         }
@@ -181,10 +187,9 @@ impl BrokenHosts {
     }
 
     /// If the handshake with this host should be skipped, returns how and when its TLS failed.
-    pub(crate) fn reason(&self, host: SocketAddr, verifies: bool, name: &str) -> Option<String> {
+    pub(crate) fn reason(&self, host: SocketAddr) -> Option<String> {
         let (cluster, memory) = (self.cluster(), self.memory.lock());
-        let name = shortened(name);
-        let known = memory.known(&cluster, (host, verifies), Some(&name), Timestamp::now())?;
+        let known = memory.known(&cluster, (host, false), Timestamp::now())?;
         Some(format!("{} at {}", known.reason, known.at))
     }
 

@@ -109,8 +109,7 @@ impl HostTlsPolicy {
         situation.sound_route = dane.as_ref().is_some_and(|found| found.sound_route)
             || candidate.domain.is_none()
             || matches!(situation.sts, Sts::Enforce { names: true } | Sts::Testing { names: true });
-        let verifies = situation.rule().demand != RequiredVerification::Nothing;
-        let broken = query.tls.broken_hosts.reason(candidate.address, verifies, &candidate.host);
+        let broken = query.tls.broken_hosts.reason(candidate.address);
         situation.broken = broken.is_some();
         let is_unknown =
             sts.is_unknown() || (query.remote.is_some() && situation.dane == Dane::Bogus);

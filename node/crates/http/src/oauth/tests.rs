@@ -32,7 +32,7 @@ impl Site {
 
     async fn get(&self, lines: &str, rejected: Option<&Arc<AccessToken>>) -> TokenResult {
         let text = format!(
-            "spool {}\nhttps-ca-file {}\n<domain *>\nauth-username ann\nauth-oauth-client-id app\n\
+            "spool {}\nhttps-ca-file {}\n<domain x.example>\nauth-username ann\nauth-oauth-client-id app\n\
              auth-oauth-client-secret a&b=c\nauth-oauth-token-url https://id.example:{}/token\n\
              {lines}\n</domain>\n",
             self.spool.path().display(),

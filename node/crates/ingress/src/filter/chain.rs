@@ -87,6 +87,7 @@ pub(crate) struct Chain {
     links: Vec<Link>,
     source: String,
     tenant: Option<Arc<Entry<Tenant>>>,
+    directory: Directory,
     session: Option<Arc<SmtpDetails>>,
     /// Looked up once for all messages, and only for milters.
     client_name: OnceCell<ClientName>,
@@ -120,6 +121,7 @@ impl Chain {
             }
         }
         Ok((!links.is_empty()).then(|| Self {
+            directory: tenants.directory().clone(),
             links,
             source: settings.name.clone(),
             tenant,
@@ -215,7 +217,12 @@ impl Chain {
         let unknown = || Failure::Invalid(format!("unknown virtual MTA \"{}\"", printable(name)));
         let choice = vmta::find(config, name).ok_or_else(unknown)?;
         let Some(tenant) = &self.tenant else { return Ok(Some(choice)) };
-        let allowed = rules::route(config, &tenant.value, Selection { choice, is_default: false });
+        let allowed = rules::route(
+            config,
+            &self.directory,
+            &tenant.value,
+            Selection { choice, is_default: false },
+        );
         allowed.map(Some).map_err(|refusal| Failure::Invalid(refusal.text))
     }
 

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use convoy_base::fair_share::Party;
+use convoy_message::annotation::METADATA_FIELD;
 use convoy_message::esmtp_params::BodyType;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming};
@@ -26,8 +27,6 @@ use super::whole_template::WholeTemplate;
 use crate::admission::workers::Workers;
 use crate::submission::Personalise;
 
-/// The header field that holds a recipient's metadata, if accounting records it.
-pub(super) const METADATA_FIELD: &str = "X-Metadata";
 /// Maximum size of a recipient's metadata as JSON.
 const MAX_METADATA_BYTES: usize = 10 * 1024;
 

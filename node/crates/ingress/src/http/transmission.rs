@@ -12,7 +12,7 @@ use convoy_message::address::{AddressError, ReversePath};
 use convoy_message::esmtp_params::{BodyType, Notify};
 use convoy_message::headers::Headers;
 use convoy_message::schedule::Timing;
-use convoy_message::{RecordType, loose_address, received};
+use convoy_message::{loose_address, received};
 use convoy_proto::submission::SubmitRequest;
 use convoy_smtp::command::{MailFrom, RcptTo};
 use convoy_smtp::merge::{Batch, MergeRecipient, MessageOrBatch, Variables, apply_verp};
@@ -24,9 +24,7 @@ use super::address_list::{Item, MAX_LIST_BYTES};
 use super::lines::normalize_lines;
 use super::message_data::{MessageData, check_size, whole_message};
 use super::options::{check_unsupported, timing, unknown_fields_warning};
-use super::personaliser::{
-    CompiledContent, METADATA_FIELD, MessageRules, Personaliser, RecipientData,
-};
+use super::personaliser::{CompiledContent, MessageRules, Personaliser, RecipientData};
 use super::request::{Content, MAX_ITEMS, Mailbox, Request, RequestRecipient};
 use super::response::ApiError;
 use super::template::RenderMemory;
@@ -52,7 +50,7 @@ pub(super) struct RequestParser {
     pub(super) tls: Option<Tls>,
     /// Maximum message size.
     pub(super) max_bytes: u64,
-    /// Whether accounting records `METADATA_FIELD`.
+    /// Whether accounting records the metadata.
     pub(super) records_metadata: bool,
     /// The time of the request.
     pub(super) now: Timestamp,
@@ -98,8 +96,7 @@ impl RequestParser {
         // A template and the first message built from it are in memory together, so each may use
         // only half of the limit.
         let max = config.server.max_bytes_in_flight / 2;
-        let mut recorded =
-            RecordType::ALL.into_iter().flat_map(|kind| config.accounting_headers(kind));
+
         Self {
             max_bytes: settings.max_message_size_bytes.map_or(max, |own| own.min(max)),
             settings: Arc::new(settings),
@@ -107,7 +104,7 @@ impl RequestParser {
             // 4.1.4).
             greeting: Greeting { name: format!("[{}]", received::literal(client)), esmtp: true },
             tls,
-            records_metadata: recorded.any(|name| name.eq_ignore_ascii_case(METADATA_FIELD)),
+            records_metadata: config.records_metadata(),
             now: Timestamp::now(),
             memory: None,
         }

@@ -22,6 +22,10 @@ impl Policy for RelayRules {
             || self.1.is_return_path(recipient)
     }
 
+    fn is_local(&self, recipient: &Address) -> bool {
+        self.0.is_local_name(&recipient.domain_key())
+    }
+
     fn suppressed_by(&self, recipient: &Address, settings: &SourceSettings) -> Option<String> {
         let domain = recipient.domain_key();
         let whole = self.0.whole_domain(&domain).filter(|_| settings.auto_qualify_domain);

@@ -27,7 +27,7 @@ pub(super) fn dropped_fields(settings: &SourceSettings) -> Vec<&str> {
     if settings.process_x_dkim_options && !settings.retain_x_dkim_options {
         names.push("x-dkim-options");
     }
-    if settings.process_x_dkim_key && !settings.retain_x_dkim_key {
+    if !settings.retain_x_dkim_key {
         names.push("x-dkim-key");
     }
     if settings.add_date_header == AddDate::Override {

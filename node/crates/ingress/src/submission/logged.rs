@@ -2,7 +2,7 @@
 
 use convoy_config::settings::Config;
 use convoy_message::RecordType;
-use convoy_message::headers::Headers;
+use convoy_message::headers::{Headers, limit_logged};
 use convoy_smtp::reply::Reply;
 use convoy_state::codec::entry_size::MAX_ENTRY_BYTES;
 use convoy_state::model::SubmitError;
@@ -14,6 +14,15 @@ use crate::replies::refusal;
 /// size does not limit them. But large rows fill the disk, and if the leader changes before the
 /// last entry is committed, the message is sent again.
 const MAX_RESULT_BYTES: usize = 64 << 20;
+
+/// The header fields for the receipt (`r`) rows.
+pub(super) fn of_receipt(config: &Config, headers: &Headers<'_>) -> Vec<(String, String)> {
+    let wanted = config.accounting_headers(RecordType::Receipt).iter();
+    let mut shown: Vec<_> =
+        wanted.map(|name| (name.clone(), headers.get(name).unwrap_or_default())).collect();
+    limit_logged(&mut shown);
+    shown
+}
 
 /// Rejects a message whose accounting rows would be too large, before any row is built. `receipt`
 /// holds the header fields for the receipt (`r`) rows, which must fit in the same Raft log entry as

@@ -88,6 +88,14 @@ impl Reception<'_> {
     }
 }
 
+/// Moves the recipients of a message to which a merge has added an address to the pseudo-queue where
+/// malformed ones bounce.
+pub(super) fn refuse_if_garbled(incoming: &convoy_smtp::server::Incoming, envelope: &mut Envelope) {
+    for recipient in envelope.recipients.iter_mut().filter(|_| incoming.choices.adds_address) {
+        recipient.queue.domain = PseudoQueue::Malformed.to_string();
+    }
+}
+
 /// Moves a message whose scheduled time has not come to a pseudo-queue, for which no connections
 /// are opened.
 pub(crate) fn hold_until_scheduled(submission: &mut Submission, now: Timestamp) {

@@ -670,7 +670,7 @@ fn dkim_control_headers_apply_only_if_the_source_enables_them() {
     let quiet = "add-received-header no\n";
     let ignored_headers = case(quiet).accept(&["c@d.example"], text);
     assert_eq!(ignored_headers.envelope.dkim, None);
-    assert_eq!(ignored_headers.body, text);
+    assert_eq!(ignored_headers.body, text.replace("X-DKIM-Key: nonsense\r\n", ""));
 
     let enabled = format!("{quiet}process-x-dkim-options yes\nprocess-x-dkim-key yes\n");
     let submission = case(&enabled).accept(&["c@d.example"], text);

@@ -104,7 +104,7 @@ fn the_copies_of_a_verp_message_share_its_text() {
 }
 
 /// Lines that make the server remove, rewrite, repair or move part of the header.
-const LINES: [&str; 16] = [
+const LINES: [&str; 19] = [
     "Subject: a subject that is long enough to be shared, [a] and more text of the same length",
     "From: [b] <news@b.example>",
     "x-job: [a]",
@@ -119,6 +119,9 @@ const LINES: [&str; 16] = [
     "..a line with a dot\nand a bare line feed",
     "[a]",
     "[undefined]",
+    "",
+    "",
+    "",
     "",
     "Repeated: xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx[b]xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx",
 ];

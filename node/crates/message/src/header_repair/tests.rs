@@ -97,3 +97,30 @@ fn the_first_field_may_follow_white_space_or_several_marks() {
     check("\u{feff}\u{feff}From: a||c|", Some("From: a||c|"));
     check(" From: a| To: b||c|", None);
 }
+
+#[test]
+fn a_secret_field_never_becomes_text() {
+    let secrets = [
+        "Bcc: SECRET@a.example\r\n",
+        "resent-bcc : a@a.example,\r\nSECRET@a.example\r\n",
+        "X-DKIM-Key: -----BEGIN PRIVATE KEY-----\r\nSECRET\r\nSECRET\r\n-----END PRIVATE KEY-----\r\n",
+        "\u{feff}Bcc:\r\n SECRET@a.example\r\n",
+    ];
+    let starts = ["", "From: a@a.example\r\n", "Bcc: SECRET@a.example\r\n"];
+    for (start, secret) in starts.iter().flat_map(|start| secrets.map(|secret| (start, secret))) {
+        for (strays, end) in
+            [0, 1, 10, 11, 500].into_iter().zip(["\r\ntext\r\n", ""].iter().cycle())
+        {
+            let stray = "stray line\r\n".repeat(strays);
+            let message = format!("{start}{stray}{secret}Subject: x\r\n{secret}{end}").into_bytes();
+            let repaired = repair(&message)
+                .map_or_else(|| message.clone(), |it| [&it.text, &message[it.rest..]].concat());
+            let headers = Headers::parse(&repaired);
+            let sent = [&headers.without(&SECRET_FIELDS), &repaired[headers.section().len()..]];
+            let sent = String::from_utf8(sent.concat()).unwrap();
+            assert!(!sent.contains("SECRET"), "{sent}");
+            assert_eq!(sent.matches("stray line\r\n").count(), strays, "{sent}");
+            assert!(sent.contains("Subject: x\r\n") && sent.ends_with(end), "{sent}");
+        }
+    }
+}

@@ -127,6 +127,13 @@ impl LimitSpec {
         Self { key, measure: LimitKind::Events { step, gap }, units, period: rate.period }
     }
 
+    /// Whether this limit is higher than another of the same kind.
+    #[must_use]
+    pub fn allows_more_than(&self, other: &Self) -> bool {
+        let scaled = |units, period: Duration| u128::from(units) * period.as_millis().max(1);
+        scaled(self.units, other.period) > scaled(other.units, self.period)
+    }
+
     /// The burst size; unlimited for a connection limit.
     pub const fn burst(&self) -> u64 {
         match self.measure {

@@ -15,7 +15,8 @@ pub(super) const TEST: &str =
 
 /// listmonk's type of bounce; `None` if the event must not count against a subscriber.
 pub(super) fn kind(event: &MessageEvent) -> Option<&'static str> {
-    if event.copy || event.recipient.is_empty() {
+    // The format cannot say that a report may be forged.
+    if event.copy || event.unverified || event.recipient.is_empty() {
         return None;
     }
     match Failure::of(event) {

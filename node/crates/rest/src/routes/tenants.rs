@@ -63,12 +63,13 @@ struct Tenant {
 #[serde(deny_unknown_fields)]
 struct TenantSettings {
     /// The domains that the tenant may send from. `*.example.com` matches all subdomains. An empty
-    /// list allows all domains, and the single item `none` allows no domain.
+    /// list allows the domains that no other tenant has. The single item `*` allows all domains, and
+    /// `none` no domain.
     #[serde(default)]
     #[schema(max_items = 1000)]
     sender_domains: Vec<String>,
     /// The virtual MTAs and pools that the tenant may use, with its default first. An empty list
-    /// allows all, and the single item `none` allows none.
+    /// allows those that no other tenant has. The single item `*` allows all, and `none` allows none.
     #[serde(default)]
     #[schema(max_items = 1000)]
     vmtas: Vec<String>,

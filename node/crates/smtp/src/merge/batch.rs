@@ -119,7 +119,7 @@ impl Batch {
         recipients.chain(parts).sum()
     }
 
-    /// The size of a recipient's message after expansion.
+    /// The size of a recipient's message after expansion, with any header lines that become blank.
     #[must_use]
     pub fn text_bytes(&self, personal: &MergeRecipient, terms: &ExpandOptions) -> u64 {
         let mut bytes = 0;
@@ -141,7 +141,7 @@ impl Batch {
         for part in self.parts_for(personal) {
             self.expand(part, personal, terms, &mut |piece| body.extend_from_slice(piece));
         }
-        self.incoming(personal, body)
+        self.incoming(personal, terms, body)
     }
 
     /// Builds a recipient's message only up to the end of its header section.
@@ -158,7 +158,7 @@ impl Batch {
                 break;
             }
         }
-        self.incoming(personal, body)
+        self.incoming(personal, terms, body)
     }
 
     pub(super) fn headroom(&self, text_bytes: u64) -> BytesMut {
@@ -168,7 +168,12 @@ impl Batch {
         body
     }
 
-    pub(super) fn incoming(&self, personal: &MergeRecipient, body: BytesMut) -> Incoming {
+    pub(super) fn incoming(
+        &self,
+        personal: &MergeRecipient,
+        terms: &ExpandOptions,
+        body: BytesMut,
+    ) -> Incoming {
         let given = |name| personal.variables.get(name).filter(|value| !value.is_empty());
         let given = |name| given(name).map(str::to_owned);
         // If VERP changed the return path, keep the original sender as well.
@@ -192,14 +197,18 @@ impl Batch {
                 priority: given("*priority").and_then(|number| number.parse().ok()),
                 sender,
                 is_copy: false,
+                adds_address: self.adds_address(personal, terms),
             },
-            body,
+            body: self.without_emptied_lines(personal, body),
         }
     }
 
     /// The parts that a recipient gets, in the order of `*parts` if set, otherwise in numerical
     /// order.
-    fn parts_for<'a>(&'a self, personal: &'a MergeRecipient) -> impl Iterator<Item = &'a [u8]> {
+    pub(super) fn parts_for<'a>(
+        &'a self,
+        personal: &'a MergeRecipient,
+    ) -> impl Iterator<Item = &'a [u8]> {
         self.numbered_parts_for(personal).map(|(_, part)| part)
     }
 

@@ -32,7 +32,7 @@ pub struct CopiedText {
     /// The range in the template's text.
     pub source: Range<usize>,
     /// The number of bytes that follow the piece in the message. Unlike an offset from the start,
-    /// this stays the same when the header is edited.
+    /// this stays the same when the header is edited, so it is exact for the pieces of the body.
     pub bytes_after: usize,
 }
 
@@ -103,7 +103,7 @@ impl<'a> ScannedTemplate<'a> {
         }
         let copied = |(source, end)| CopiedText { source, bytes_after: body.len() - end };
         let copied = ends.into_iter().map(copied).collect();
-        (self.batch.incoming(personal, body), copied)
+        (self.batch.incoming(personal, terms, body), copied)
     }
 }
 

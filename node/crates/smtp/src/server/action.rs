@@ -112,6 +112,11 @@ pub trait Policy: Send + Sync {
     /// Whether a client without relay permission may send to this recipient.
     fn may_relay(&self, recipient: &Address, settings: &SourceSettings) -> bool;
 
+    /// Whether the recipient's domain is a name of this host.
+    fn is_local(&self, _: &Address) -> bool {
+        false
+    }
+
     /// The name of the source's suppression list that contains this recipient, if any.
     fn suppressed_by(&self, _: &Address, _: &SourceSettings) -> Option<String> {
         None

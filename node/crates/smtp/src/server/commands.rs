@@ -288,10 +288,13 @@ impl Server {
         } else if self.settings().always_allow_relaying
             || rcpt.address.domain().is_empty()
             || self.setup.policy.may_relay(&rcpt.address, self.settings())
+            || (self.session.user().is_some() && self.setup.policy.is_local(&rcpt.address))
         {
             self.suppression(&rcpt.address)
         } else if self.setup.policy.is_being_set_up() {
             Some(Reply::new(450, 7, 1, "relaying denied for now"))
+        } else if self.setup.policy.is_local(&rcpt.address) {
+            Some(Reply::new(550, 1, 1, "no such mailbox"))
         } else {
             Some(Reply::new(550, 7, 1, "relaying denied"))
         }

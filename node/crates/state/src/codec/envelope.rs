@@ -71,6 +71,7 @@ pub fn envelope(e: &Envelope) -> proto::Envelope {
         from_domain: e.from_domain.clone(),
         tenant_created_ms: e.tenant_created_ms,
         is_imported: e.is_imported,
+        is_untrusted: !e.is_trusted,
         transactional: e.transactional,
         schedule: e.schedule.iter().flat_map(|schedule| schedule.spans()).map(span).collect(),
     }
@@ -125,6 +126,7 @@ pub fn read_envelope(bytes: &[u8]) -> Result<Envelope> {
         from_domain: e.from_domain,
         tenant_created_ms: e.tenant_created_ms,
         is_imported: e.is_imported,
+        is_trusted: !e.is_untrusted,
         transactional: e.transactional,
         schedule: Schedule::new(e.schedule.into_iter().map(read_span).collect()).map(Box::new),
     })

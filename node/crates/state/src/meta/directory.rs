@@ -18,6 +18,7 @@ use convoy_base::clock::Timestamp;
 use convoy_proto::notifications::NotificationState;
 use convoy_proto::objects::{ApiKey, DkimKey, Pause, Tenant};
 use convoy_proto::pauses::PauseType;
+use convoy_proto::tenant_lists::has_domain;
 use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
@@ -133,6 +134,41 @@ impl Directory {
         let contents = self.contents.read();
         let (key, owner) = contents.claims.rival(tenant, pattern)?;
         Some((owner.clone(), backwards(key)))
+    }
+
+    /// Whether a domain belongs to a tenant other than `tenant`, which has no sender domains: it is
+    /// at or below a sender domain, or has a DKIM key or a domain for bounces only of other tenants.
+    #[must_use]
+    pub fn is_domain_of_another(&self, tenant: &str, domain: &str) -> bool {
+        let mut parents = std::iter::successors(Some(domain), |it| Some(it.split_once('.')?.1));
+        let is_claimed = parents.any(|it| self.contents.read().claims.rival(tenant, it).is_some());
+        let prefix = format!("{domain}/");
+        let has_key = || {
+            let contents = self.contents.read();
+            let following = (Bound::Included(prefix.as_str()), Bound::Unbounded);
+            let names = DkimKey::collection(&contents).names.range::<str, _>(following);
+            let mut keys = names.take_while(|name| name.starts_with(&prefix));
+            keys.any(|name| {
+                contents.get::<DkimKey>(name).is_some_and(|it| !it.value.tenant.is_empty())
+            })
+        };
+        let own = self.tenant_options(tenant);
+        let is_own = own.return_path_domain == domain
+            || has_domain(&own.bounce_domains, domain)
+            || !self.dkim_keys(tenant, domain).is_empty();
+        !is_own && (is_claimed || has_key() || self.is_bounce_domain(domain))
+    }
+
+    /// Whether any tenant lists a virtual MTA or pool.
+    #[must_use]
+    pub fn has_assigned_vmtas(&self) -> bool {
+        self.contents.read().claims.has_vmtas()
+    }
+
+    /// Whether a tenant lists this virtual MTA or pool.
+    #[must_use]
+    pub fn is_vmta_assigned(&self, name: &str) -> bool {
+        self.contents.read().claims.has_vmta(name)
     }
 
     /// The tenants whose queued mail waits, because they are suspended or paused.

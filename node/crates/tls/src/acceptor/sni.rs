@@ -148,7 +148,7 @@ pub(super) fn certify(
 /// Generates the self-signed certificate of a listener that has no certificate file.
 fn placeholder(names: &[String]) -> Result<CertificateEntry, TlsError> {
     let failed = |error: rcgen::Error| TlsError::Setup(error.to_string());
-    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
+    let key = rcgen::KeyPair::generate().map_err(failed)?;
     let mut params = rcgen::CertificateParams::new(names).map_err(failed)?;
     params.distinguished_name.push(rcgen::DnType::CommonName, PLACEHOLDER_LABEL);
     let certificate = params.self_signed(&key).map_err(failed)?;

@@ -395,7 +395,7 @@ fn verification_results_have_fixed_wording() {
 }
 
 #[tokio::test]
-async fn the_post_quantum_hybrid_is_used_if_the_client_sends_its_key_share() {
+async fn the_post_quantum_hybrid_is_used_if_the_client_supports_it() {
     use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let server = files.server(&ours.issue(&named("mx", &["mx.example"])));
@@ -418,9 +418,9 @@ async fn the_post_quantum_hybrid_is_used_if_the_client_sends_its_key_share() {
     };
     check(&[X25519MLKEM768], rustls::NamedGroup::X25519MLKEM768).await;
     check(&[X25519MLKEM768, X25519], rustls::NamedGroup::X25519MLKEM768).await;
-    // If the client's first choice is plain X25519, the server accepts it rather than spend an
-    // extra round trip to switch to the post-quantum hybrid `X25519MLKEM768`.
-    check(&[X25519, X25519MLKEM768], rustls::NamedGroup::X25519).await;
+    // The server's ranking decides, even at the cost of a round trip.
+    check(&[X25519, X25519MLKEM768], rustls::NamedGroup::X25519MLKEM768).await;
+    check(&[X25519, SECP384R1], rustls::NamedGroup::secp384r1).await;
     check(&[X25519], rustls::NamedGroup::X25519).await;
     check(&[SECP384R1, SECP256R1], rustls::NamedGroup::secp384r1).await;
 }

@@ -96,7 +96,7 @@ async fn without_cas_certificates_are_untrusted_but_accepted_unless_verifying() 
         handshake(&certificate, None, false, "mx.host.example").await.expect("tolerated");
     assert_eq!((established.verdict, established.fault), (Verdict::Untrusted, None));
     assert_eq!(established.certificate, "Cert: /CN=mx; issuer=/CN=mx; verified=no");
-    assert_eq!(established.group, "X25519");
+    assert_eq!(established.group, "X25519MLKEM768");
     let error = handshake(&certificate, None, true, "mx.host.example").await.unwrap_err();
     assert!(matches!(error, HandshakeError::NoAuthorities), "{error}");
 }

@@ -12,8 +12,8 @@ pub enum Level {
     None,
     /// Opportunistic TLS, accepting any certificate.
     May,
-    /// Opportunistic TLS with certificate verification (`smtp-tls-ca-file`). Falls back to
-    /// plaintext if verification fails.
+    /// Opportunistic TLS with certificate verification (`smtp-tls-ca-file`). Goes on
+    /// unverified if that fails, unless `tls-fallback` is `never`.
     MayVerify,
     /// `require-starttls yes`, accepting any certificate.
     Encrypt,
@@ -143,8 +143,6 @@ pub enum PlaintextReason {
     Refused,
     /// The handshake failed.
     HandshakeFailed,
-    /// The certificate failed verification.
-    Unverified,
     /// The host is known to fail TLS handshakes.
     Remembered,
 }
@@ -158,7 +156,6 @@ impl PlaintextReason {
             Self::NotOffered => "not offered",
             Self::Refused => "refused",
             Self::HandshakeFailed => "handshake failed",
-            Self::Unverified => "not verified",
             Self::Remembered => "known to fail",
         }
     }
@@ -171,7 +168,6 @@ impl PlaintextReason {
             Self::NotOffered => "Clear (not offered)",
             Self::Refused => "Clear (refused)",
             Self::HandshakeFailed => "Clear (handshake failed)",
-            Self::Unverified => "Clear (not verified)",
             Self::Remembered => "Clear (known to fail)",
         }
     }

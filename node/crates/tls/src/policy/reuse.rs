@@ -90,7 +90,7 @@ mod tests {
             (sts(Sts::Enforce { names: true }), &[Chain]),
             (sts(Sts::Enforce { names: false }), &[]),
             (sts(Sts::Testing { names: false }), &[Clear, Encrypted, Chain, Tlsa]),
-            (PolicyInput { level: Level::Verify, ..plain }, &[Clear, Encrypted, Chain]),
+            (PolicyInput { level: Level::Verify, ..plain }, &[Clear, Chain]),
             (PolicyInput { require: RequireTls::Required, ..plain }, &[Chain]),
         ] {
             let found = [Clear, Encrypted, Chain, Tlsa].map(|proof| situation.accepts(proof));

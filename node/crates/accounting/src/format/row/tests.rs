@@ -300,7 +300,7 @@ fn writing_a_row_costs_no_more_than_it_did() {
     let record = delivery();
     convoy_base::testing::instruction_budget::check(
         concat!(module_path!(), "::writing_a_row_costs_no_more_than_it_did"),
-        36_000,
+        29_000,
         || assert!(format.row(&record, 0).is_some()),
     );
 }

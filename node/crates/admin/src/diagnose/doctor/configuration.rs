@@ -13,12 +13,10 @@ use crate::text_codec::Warning;
 /// The maximum number of warnings that are listed.
 const LISTED_MAX: usize = 20;
 
-pub(super) async fn check(call: &Call<'_>) -> Vec<DoctorFinding> {
+pub(super) fn check(call: &Call<'_>) -> Vec<DoctorFinding> {
     let config = &*call.config;
-    let mut warnings = ineffective::rolled_up(config, &*call.dns).await;
     let directory = commit::directory(call.ports);
-    warnings.extend(ineffective::with_objects(&config.warnings, Some(config), &directory));
-    judge(warnings)
+    judge(ineffective::with_objects(&config.warnings, Some(config), &directory))
 }
 
 fn judge(mut warnings: Vec<Diagnostic>) -> Vec<DoctorFinding> {
@@ -51,10 +49,11 @@ mod tests {
             )
         };
         assert!(findings("").is_empty());
-        let found = findings("<domain a.example>\nqueue-to b.example\nmax-smtp-out 2\n</domain>\n");
+        let found =
+            findings("<domain a.example>\nuse-starttls no\nrequire-starttls yes\n</domain>\n");
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!(found[0].check, "configuration");
-        assert!(found[0].detail.starts_with("config:4:1: max-smtp-out has no effect"), "{found:?}");
-        assert!(found[0].fix.starts_with("move the line to <domain b.example>"), "{found:?}");
+        assert!(found[0].detail.starts_with("config:4:1: require-starttls"), "{found:?}");
+        assert!(found[0].fix.contains("use-starttls"), "{found:?}");
     }
 }

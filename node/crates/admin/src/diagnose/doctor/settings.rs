@@ -121,6 +121,7 @@ mod tests {
         let source = |name: &str, line: &str| {
             format!("<source {name}>\nalways-allow-relaying yes\n{line}\n</source>\n")
         };
+        assert!(blind_copies(&Config::from_text("").unwrap()).is_none());
         let (on, by_name) = ("remove-bcc-headers yes\n", "remove-header BCC, Resent-Bcc");
         for (text, warns) in [
             (String::new(), true),
@@ -134,6 +135,7 @@ mod tests {
                 true,
             ),
         ] {
+            let text = format!("remove-bcc-headers no\n{text}");
             assert_eq!(blind_copies(&Config::from_text(&text).unwrap()).is_some(), warns, "{text}");
         }
     }

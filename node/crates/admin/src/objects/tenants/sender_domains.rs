@@ -64,8 +64,8 @@ fn record(tenant: &Tenant, domain: &str) -> String {
 
 /// Fails for a tenant without a list, because a first item would forbid all other domains.
 fn is_listed(tenant: &Tenant, domain: &str) -> Result<bool, Status> {
-    if tenant.sender_domains.is_empty() {
-        return Err(Status::failed_precondition("the tenant may already send from all domains"));
+    if !convoy_proto::tenant_lists::is_closed(&tenant.sender_domains) {
+        return Err(Status::failed_precondition("the tenant is not limited to a list of domains"));
     }
     Ok(has_domain(&tenant.sender_domains, domain))
 }

@@ -3,7 +3,7 @@
 use convoy_config::Config;
 use convoy_message::address::check_domain;
 use convoy_proto::objects::{Rate, Tenant, TenantOptions};
-use convoy_proto::tenant_lists::{NONE, is_none};
+use convoy_proto::tenant_lists::{NONE, is_all, is_none};
 use tonic::Status;
 
 use crate::rpc::reply::refused;
@@ -28,7 +28,9 @@ pub(super) fn normalise(mut tenant: Tenant) -> Result<Tenant, Status> {
             "a tenant can have at most {MAX_LIST_ITEMS} sender domains and as many virtual MTAs"
         )));
     }
-    tenant.sender_domains = domains(&tenant.sender_domains)?;
+    if !is_all(&tenant.sender_domains) {
+        tenant.sender_domains = domains(&tenant.sender_domains)?;
+    }
     // The order of the virtual MTAs matters, because the first one is the tenant's default.
     let mut seen = std::collections::BTreeSet::new();
     tenant.vmtas.retain(|name| seen.insert(name.clone()));
@@ -95,7 +97,7 @@ pub(super) fn check_vmtas(
     names: &[String],
     kept: &[String],
 ) -> Result<(), Status> {
-    if is_none(names) {
+    if is_none(names) || is_all(names) {
         return Ok(());
     }
     let exists = |name: &String| config.vmtas.contains_key(name) || config.pools.contains_key(name);

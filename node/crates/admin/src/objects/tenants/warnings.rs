@@ -11,19 +11,7 @@ const MAX_OVERLAPS: usize = 10;
 pub(super) fn warnings(directory: &Directory, config: &Config, tenant: &Tenant) -> Vec<String> {
     let Tenant { name, sender_domains, vmtas, .. } = tenant;
     let mut found = Vec::new();
-    if sender_domains.is_empty() {
-        found.push(format!(
-            "tenant {name} may send from all domains, even those of other tenants; to restrict \
-             it, name its sender domains, or {NONE}"
-        ));
-    }
-    if vmtas.is_empty() {
-        found.push(format!(
-            "tenant {name} may use all virtual MTAs; to restrict it, name its virtual MTAs, or \
-             {NONE}"
-        ));
-    } else if is_none(vmtas) && (config.vmtas.contains_key(NONE) || config.pools.contains_key(NONE))
-    {
+    if is_none(vmtas) && (config.vmtas.contains_key(NONE) || config.pools.contains_key(NONE)) {
         found.push(format!("tenant {name} may use the virtual MTA or pool that is called {NONE}"));
     }
     let options = directory.tenant_options(name);
@@ -52,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn open_lists_and_shared_domains_are_named() {
+    fn shared_domains_are_named() {
         let directory = Directory::default();
         let sender_domains = list("*.beta.example");
         directory.insert(Tenant { name: "beta".into(), sender_domains, ..Tenant::default() }, "");
@@ -62,8 +50,8 @@ mod tests {
         for (text, senders, bounces, vmtas, expected) in [
             ("", "none", "", "none", None),
             ("", "beta.example", "esp.example", "v", None),
-            ("", "", "", "v", Some("may send from all domains")),
-            ("", "none", "", "", Some("may use all virtual MTAs")),
+            ("", "", "", "v", None),
+            ("", "none", "", "", None),
             (called_none, "none", "", "none", Some("is called none")),
             ("", "a.beta.example", "", "v", Some("*.beta.example of tenant beta")),
             ("", "none", "a.beta.example", "v", Some("the bounce domain a.beta.example")),

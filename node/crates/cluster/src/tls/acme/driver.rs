@@ -92,7 +92,8 @@ impl Acme {
             return;
         }
         let transport = Transport::new(Arc::clone(&self.deps.dns), config.acme.ca_file.clone());
-        let mut attempt = Attempt { record, request, sealing: &config.sealing.keys, transport };
+        let (profile, sealing) = (config.acme.profile.as_deref(), &config.sealing.keys);
+        let mut attempt = Attempt { record, request, profile, sealing, transport };
         if let Some(reason) = refusal {
             return record_failure(attempt, &Failure::new(Void::Nothing, &reason)).await;
         }

@@ -31,6 +31,7 @@ const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.3).timeout(Duration::f
 pub(super) struct Attempt<'a> {
     pub(super) record: Record<'a>,
     pub(super) request: &'a AcmeRequest,
+    pub(super) profile: Option<&'a str>,
     pub(super) sealing: &'a SealingKeys,
     pub(super) transport: Transport,
 }
@@ -140,7 +141,7 @@ impl Attempt<'_> {
     }
 
     async fn new_order(&mut self, account: &Account) -> Result<(Order, KeyPair), Failure> {
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(Failure::local)?;
+        let key = KeyPair::generate().map_err(Failure::local)?;
         let sealed = keys::seal(self.sealing, Purpose::Certificate, key.serialized_der());
         let sealed = sealed.map_err(Failure::local)?;
         let order = Box::pin(self.request_order(account)).await.map_err(Failure::of_account)?;
@@ -154,9 +155,10 @@ impl Attempt<'_> {
     /// earlier account, or the CA may count an abandoned order as its replacement.
     async fn request_order(&self, account: &Account) -> Result<Order, Error> {
         let names: Vec<_> = self.request.names.iter().cloned().map(Identifier::Dns).collect();
+        let order = || self.profile.into_iter().fold(NewOrder::new(&names), NewOrder::profile);
         let replaced = plan::replaced(&self.record.state, self.request);
         if let Some(leaf) = replaced.and_then(|certificate| Leaf::of(&certificate.chain_pem)) {
-            match account.new_order(&NewOrder::new(&names).replaces(leaf.id)).await {
+            match account.new_order(&order().replaces(leaf.id)).await {
                 Err(Error::Unsupported(_)) => {}
                 Err(error) if !failure::is_rate_limited(&error) => {
                     let reason = Failure::from(error).reason;
@@ -165,7 +167,7 @@ impl Attempt<'_> {
                 result => return result,
             }
         }
-        account.new_order(&NewOrder::new(&names)).await
+        account.new_order(&order()).await
     }
 
     /// Replicates the key authorisations, so that every node can answer.

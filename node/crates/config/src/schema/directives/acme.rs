@@ -41,6 +41,14 @@ pub(super) const TABLE: &[Directive] = &[
             "The HTTPS URL of the ACME CA's directory. The default is Let's Encrypt. After a \
              change, the cluster orders a certificate from the new CA.",
         ),
+    Directive::new("acme-profile", GLOBAL, &[Arg::required("NAME", Kind::Word)])
+        .since("convoy 0.7")
+        .example("acme-profile tlsserver")
+        .doc(
+            "The profile that orders ask for, which determines the certificate's lifetime and \
+             extensions. An order fails if the CA does not offer the profile. Without this \
+             directive, the CA chooses. A change applies to the next order.",
+        ),
     Directive::new("acme-ca-file", GLOBAL, FILE)
         .overridable()
         .since("convoy 0.2")

@@ -37,8 +37,10 @@ pub(super) const ROUTE: &[Directive] = &[
         .example("route [10.0.0.9]:2525")
         .doc("Old name of smtp-hosts."),
     Directive::new("queue-to", DOMAIN, WORD).example("queue-to yahoo.example").doc(
-        "Put mail for this domain into another domain's queue, so that both share that queue's \
-         limits, connections and route. An empty string clears an inherited value.",
+        "Put mail for this domain into another domain's queue, so that both share that \
+             queue's limits, connections and route. A domain whose own lines differ from that \
+             queue's settings keeps a queue of its own, with the same route and limits. An empty \
+             string clears an inherited value.",
     ),
     Directive::new(
         "default-smtp-port",

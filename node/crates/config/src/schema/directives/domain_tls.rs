@@ -16,8 +16,8 @@ pub(super) const TABLE: &[Directive] = &[
             "Encrypt with STARTTLS when the receiving server offers it. If TLS cannot be \
              established and require-starttls is off, the message is sent in plaintext in the same \
              attempt: on the same connection if the server rejects the STARTTLS command, or on a \
-             new one if the handshake fails. After a failed handshake, Convoy skips STARTTLS for \
-             that host for the time set by tls-broken-host-memory.",
+             new one if the handshake fails. After three failed handshakes in a row, Convoy \
+             skips STARTTLS for that host for the time set by tls-broken-host-memory.",
         ),
     Directive::new("require-starttls", DOMAIN, BOOLEAN)
         .default("no")
@@ -39,7 +39,8 @@ pub(super) const TABLE: &[Directive] = &[
         "Start each connection with the TLS handshake instead of using STARTTLS (RFC 8314). With \
          auto, Convoy does so on port 465 only; yes and no apply to every port. Such a connection \
          never falls back to plaintext, regardless of use-starttls, require-starttls and \
-         tls-fallback. The server's certificate must verify if smtp-tls-ca-file is set.",
+         tls-fallback. The server's certificate must verify if smtp-tls-ca-file is set or \
+         Convoy logs in.",
     ),
     Directive::new("use-dane", DOMAIN, BOOLEAN)
         .default("no")
@@ -127,11 +128,11 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("smtp-tls-ca-file", DOMAIN, FILE)
         .example("smtp-tls-ca-file /etc/ssl/certs/ca-certificates.crt")
         .doc(
-            "PEM file of root CA certificates. Setting it turns on verification of the receiving \
-             server's certificate: the chain must lead to one of the roots, and the certificate \
-             must be valid for the host's name. If verification fails, opportunistic TLS falls \
-             back to plaintext as after a failed handshake; with require-starttls the message \
-             stays queued. Without this directive, any certificate is accepted.",
+            "PEM file of root CA certificates, which replace those of the system. A server's \
+             certificate verifies if its chain leads to one of them and it is valid for the \
+             host's name. If it does not verify, the message stays queued with require-starttls, \
+             implicit TLS, \"tls-fallback never\" or a login, and is otherwise sent over the \
+             unverified TLS connection.",
         ),
     Directive::new("smtp-tls-ciphers", DOMAIN, CIPHERS)
         .default(STRONG_CIPHERS)
@@ -156,11 +157,10 @@ pub(super) const TABLE: &[Directive] = &[
         .example("smtp-tls-groups X25519:P-256:P-384")
         .doc(
             "Key exchange groups offered to other servers, separated by colons, in order of \
-             preference. The names are the same as for smtp-server-tls-groups. A key share is sent \
-             for the first group only. If an MLKEM group comes first, the ClientHello exceeds one \
-             packet, which makes some servers hang; if the MLKEM group comes later in the list, a \
-             server that prefers it can request a key share for it. With the default list, the \
-             hosts of Google and Yahoo get X25519MLKEM768 first.",
+             preference. The names are the same as for smtp-server-tls-groups. A key share is \
+             sent for the first group and, if that is an MLKEM group, for the first other group \
+             too. A host that fails on that larger ClientHello then gets one without the MLKEM \
+             groups.",
         ),
     Directive::new(
         "tls-fallback",
@@ -199,7 +199,8 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     Directive::new("auth-password", DOMAIN, TEXT).example("auth-password s3cret").doc(
         "Password for SMTP authentication to the receiving server. It cannot contain a number \
-         sign, which begins a comment. It is never logged or shown.",
+         sign, which begins a comment. It is never logged or shown, and is sent only to the \
+         hosts of the smtp-hosts line beside it, after their certificate has been verified.",
     ),
     Directive::new("auth-oauth-token-url", DOMAIN, WORD)
         .since("convoy 0.1")
@@ -242,8 +243,9 @@ pub(super) const TABLE: &[Directive] = &[
         .default("no")
         .example("use-unencrypted-plain-auth no")
         .doc(
-            "Send the password with PLAIN or LOGIN even on a connection without TLS, where \
-             anyone on the network path can read it. CRAM-MD5 does not need this setting, and \
-             it does not apply to OAuth tokens.",
+            "Send the password with PLAIN or LOGIN even on a connection without TLS, or to a \
+             server whose certificate does not verify, where anyone on the network path can read \
+             it. CRAM-MD5 without TLS does not need this setting, and it does not apply to OAuth \
+             tokens.",
         ),
 ];

@@ -62,7 +62,8 @@ pub(super) const TABLE: &[Directive] = &[
         .example("http-api-key 0123456789abcdef0123456789abcdef")
         .doc(
             "A key of 32 to 128 letters, digits and underscores. A request with this key in the \
-             X-API-Key header may read the web monitor and send it commands, from any address.",
+             X-API-Key header may read the web monitor and send it commands, from any address. A \
+             remote client must use HTTPS.",
         ),
     Directive::new("http-auth-proxy", GLOBAL, &[Arg::required("CIDR", Kind::Network)])
         .node_local()

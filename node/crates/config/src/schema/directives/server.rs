@@ -14,9 +14,10 @@ pub(super) const IDENTITY: &[Directive] = &[
         .since("3.0")
         .example("host-name mail.example.com")
         .doc(
-            "Names of this server. The first one is used in greetings, EHLO, Received headers \
-             and DSNs. All of them are local domains, for which mail is accepted from any \
-             client. The default is the system's host name.",
+            "Names of this server. The first one is used in greetings, EHLO, Received headers and \
+             DSNs. All of them are local domains: any client may send to their postmaster and \
+             their aliases, and to all their addresses if a <domain> section delivers them. The \
+             default is the system's host name.",
         ),
     Directive::new("host-id", GLOBAL, COUNT)
         .node_local()

@@ -132,9 +132,11 @@ pub(super) const TABLE: &[Directive] = &[
         .since("convoy 0.1")
         .example("smtp-server-tls-groups X25519MLKEM768:X25519:P-256")
         .doc(
-            "Key exchange groups accepted from clients, separated by colons, in order of \
-             preference: X25519MLKEM768, SecP256r1MLKEM768, X25519, P-256, P-384 and P-521. The \
-             two MLKEM groups are post-quantum and require TLS 1.3.",
+            "Key exchange groups accepted from clients, separated by colons: X25519MLKEM768, \
+             SecP256r1MLKEM768, X25519, P-256, P-384 and P-521. The two MLKEM groups are \
+             post-quantum and require TLS 1.3. The order of the list has no effect: of the groups \
+             that the client supports too, Convoy chooses an MLKEM group, or else P-384 or P-521, \
+             or else X25519 or P-256, and within each of these ranks the client's first.",
         ),
     Directive::new("smtp-server-tls-dh-key-length", GLOBAL, DH_BITS)
         .default("1024")

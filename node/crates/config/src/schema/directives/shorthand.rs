@@ -103,9 +103,9 @@ pub(super) const SUITES: &str =
 pub(super) const STRONG_CIPHERS: &str = "HIGH:!ADH:@STRENGTH";
 /// The default key exchange groups for inbound TLS. The post-quantum hybrid comes first, because
 /// selecting it costs a client nothing. Mozilla's intermediate configuration excludes P-521.
-pub(super) const SERVER_GROUPS: &str = "X25519MLKEM768:X25519:P-256:P-384";
+pub(super) const SERVER_GROUPS: &str = "X25519MLKEM768:P-384:X25519:P-256";
 /// The default key exchange groups for outbound TLS.
-pub(super) const CLIENT_GROUPS: &str = "X25519:X25519MLKEM768:P-256:P-384:P-521";
+pub(super) const CLIENT_GROUPS: &str = "X25519MLKEM768:P-384:X25519:P-256:P-521";
 /// The reason shown for directives that enable old TLS versions, which have no effect.
 pub(super) const OLD_TLS: &str = "only TLS 1.2 and TLS 1.3 are supported; the handshake fails with a peer that supports \
      neither, and mail is sent in plaintext where that is allowed";

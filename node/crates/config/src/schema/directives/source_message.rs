@@ -158,7 +158,10 @@ pub(super) const TABLE: &[Directive] = &[
         .default("no")
         .since("5.0")
         .example("retain-x-dkim-key no")
-        .doc("Keep the x-dkim-key header, and thus the private key, in the message that is sent."),
+        .doc(
+            "Keep the x-dkim-key header, and thus the private key, in the message that is sent. \
+             Otherwise the header is removed, with or without process-x-dkim-key.",
+        ),
     Directive::new("pattern-list", SOURCE, NAME).example("pattern-list by-sender").doc(
         "Name of the <pattern-list> section that selects a message's virtual MTA, unless the \
              message names its virtual MTA itself. The list must be defined earlier in the file. \
@@ -196,9 +199,9 @@ pub(super) const TABLE: &[Directive] = &[
              keeps their number, so that max-message-hops still ends a mail loop.",
         ),
     Directive::new("remove-bcc-headers", &[Scope::Global, Scope::Source], BOOLEAN)
-        .default("no")
+        .default("yes")
         .since("convoy 0.6")
-        .example("remove-bcc-headers yes")
+        .example("remove-bcc-headers no")
         .doc(
             "Remove the Bcc and Resent-Bcc headers, which would show the blind recipients to all \
              others. At the top level, the directive applies to every way of submission, unless \

@@ -22,6 +22,7 @@ const VERSIONS: &[&str] = &[
     "convoy 0.4",
     "convoy 0.5",
     "convoy 0.6",
+    "convoy 0.7",
 ];
 
 fn rows() -> impl Iterator<Item = &'static Directive> {

@@ -1,7 +1,7 @@
 //! Runs the checks of all subjects.
 
 use super::{
-    clients, encryption, host_address, logins, queues, report, shared_queues, signing, submission,
+    clients, encryption, host_address, logins, queues, report, signing, submission,
     trusted_networks, unused,
 };
 use crate::checker::Checked;
@@ -19,7 +19,6 @@ pub(crate) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnosti
     report(host_address::check(root, config), diagnostics);
     signing::check(root, config, diagnostics);
     queues::check(root, config, diagnostics);
-    shared_queues::check(config, diagnostics);
     unused::check(root, config, diagnostics);
 }
 

@@ -4,7 +4,6 @@
 //! check them all. Each rule is therefore applied to sample queues, which together cover every
 //! combination of the sections that matter to it.
 
-mod credentials;
 mod relay_limits;
 mod rules;
 mod samples;
@@ -22,7 +21,6 @@ use crate::settings::Config;
 use crate::syntax::network::DomainPattern;
 
 pub(super) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnostics) {
-    credentials::check(config, diagnostics);
     relay_limits::check(config, diagnostics);
     let facts = Facts::of(root, config);
     let is_used = |rule: &&Rule| rule.directives.iter().any(|name| config.rules.domains.has(name));

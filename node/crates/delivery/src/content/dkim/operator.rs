@@ -5,6 +5,7 @@ use convoy_config::settings::{Identity, SignatureSettings};
 use convoy_message::address::domain_key;
 use convoy_message::headers::Headers;
 use convoy_proto::objects::Tenant;
+use convoy_proto::tenant_lists::is_closed;
 use convoy_state::meta::directory::Directory;
 
 use super::choice::SigningInput;
@@ -37,7 +38,7 @@ pub(super) fn check_author(
     let tenant = input.tenant.as_deref().unwrap_or_default();
     let domain = input.config.esp.operator_dkim_domain.as_deref().unwrap_or_default();
     let is_checked =
-        directory.get::<Tenant>(tenant).is_some_and(|it| !it.value.sender_domains.is_empty());
+        directory.get::<Tenant>(tenant).is_some_and(|it| is_closed(&it.value.sender_domains));
     if is_checked || !headers.all("from").any(|from| may_align(&from, domain)) {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek as _, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path as FilePath, PathBuf};
 
 use bytes::Bytes;
@@ -15,6 +15,10 @@ use convoy_state::durable;
 use super::macros::Macros;
 use crate::outcome::classify;
 use crate::session::outgoing::LoadedBatch;
+
+/// Other users cannot read the mail. The umask can take away more.
+const FILE_MODE: u32 = 0o640;
+const DIRECTORY_MODE: u32 = 0o770;
 
 /// Writes a message to each recipient's file and returns one outcome per recipient.
 pub(crate) async fn deliver(
@@ -95,16 +99,17 @@ impl FileDelivery {
 
     /// Writes a new file atomically: it gets its final name only when it is complete.
     fn new_file(&self, head: &[u8]) -> io::Result<()> {
-        durable::create_directory(&self.destination, 0o777)?;
+        durable::create_directory(&self.destination, DIRECTORY_MODE)?;
         let pieces = [head, &self.text.0[..], &self.text.1[..]];
-        durable::replace(&self.destination.join(&self.name), 0o666, &pieces)
+        durable::replace(&self.destination.join(&self.name), FILE_MODE, &pieces)
     }
 
     fn append(&self) -> io::Result<()> {
         if let Some(parent) = self.destination.parent() {
-            durable::create_directory(parent, 0o777)?;
+            durable::create_directory(parent, DIRECTORY_MODE)?;
         }
-        let mut file = OpenOptions::new().create(true).append(true).open(&self.destination)?;
+        let mut file =
+            OpenOptions::new().create(true).append(true).mode(FILE_MODE).open(&self.destination)?;
         file.lock()?;
         let before = file.seek(io::SeekFrom::End(0))?;
         if before == 0 {

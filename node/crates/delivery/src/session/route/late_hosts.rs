@@ -117,7 +117,7 @@ impl<'a> LateHosts<'a> {
     }
 
     fn domain(&self) -> &'a str {
-        self.purpose.domain.unwrap_or(&self.session.queue.domain)
+        self.purpose.domain.unwrap_or(&self.session.mx_domain)
     }
 
     async fn route(&self, wait: AwaitedLookups<'_>) -> Result<Route, NoRoute> {

@@ -128,6 +128,47 @@ pub(crate) async fn move_out_of_rollup(
         .filter(|(_, home)| *home != session.queue.domain)
         .map(|(domain, home)| (domain, QueueName { domain: home, vmta: vmta.clone() }))
         .collect();
+    move_domains(session, batch, loaded, &leaving).await
+}
+
+/// The domains whose mail `queue-to` has put into this queue, but whose settings now differ from
+/// its own, each with its own queue.
+fn with_own_settings(session: &SessionContext, loaded: &LoadedBatch) -> HashMap<String, QueueName> {
+    let (config, QueueName { domain: target, vmta }) = (&session.config, &session.queue);
+    if !config.is_queue_target(target) {
+        return HashMap::new();
+    }
+    let has_left = |domain: &String| {
+        domain != target
+            && config.queue_domain(domain, vmta) == *domain
+            && config.queue_to(domain, vmta).as_ref() == Some(target)
+    };
+    let domains = (0..loaded.waiting.len()).map(|i| loaded.address(i).domain_key());
+    let with_queue = |domain: String| (domain.clone(), QueueName { domain, vmta: vmta.clone() });
+    domains.filter(has_left).map(with_queue).collect()
+}
+
+/// Moves the recipients of the domains [`with_own_settings`] to their own queues.
+pub(crate) async fn move_out_of_target(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &mut LoadedBatch,
+) -> Result<(), BatchEnd> {
+    let leaving = with_own_settings(session, loaded);
+    if leaving.is_empty() {
+        return Ok(());
+    }
+    Box::pin(move_domains(session, batch, loaded, &leaving)).await
+}
+
+async fn move_domains(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &mut LoadedBatch,
+    leaving: &HashMap<String, QueueName>,
+) -> Result<(), BatchEnd> {
+    let key =
+        |waiting: &OpenRecipient| loaded.stored.recipient(waiting.recipient).address.domain_key();
     if leaving.is_empty() {
         return Ok(());
     }
@@ -151,7 +192,7 @@ pub(super) fn if_known_served(
     mut loaded: LoadedBatch,
 ) -> Option<LoadedBatch> {
     if !session.is_rollup {
-        return Some(loaded);
+        return with_own_settings(session, &loaded).is_empty().then_some(loaded);
     }
     if has_too_many_domains(session, &loaded) {
         return None;

@@ -29,7 +29,7 @@ pub(crate) fn is_forbidden(
         let domain = if session.is_rollup {
             domains::domain_of(session, loaded, waiting)
         } else {
-            session.queue.domain.clone()
+            session.mx_domain.clone()
         };
         plan::is_configured(&session.config, &session.settings, &domain)
     };

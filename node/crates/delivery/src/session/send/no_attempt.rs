@@ -28,6 +28,10 @@ pub(crate) async fn process_pseudo_queue(
     }
     let refuse = |i| match PseudoQueue::of(&session.queue.domain)? {
         PseudoQueue::Suppressed(list) => Some(suppressed(&session.config, &loaded, i, list)),
+        PseudoQueue::Malformed if !loaded.address(i).is_malformed() => {
+            let text = "a merge variable would add an address to a header field";
+            Some(refusal(&session.config, &loaded, i, Status(5, 6, 0), text))
+        }
         PseudoQueue::Malformed => {
             Some(refusal(&session.config, &loaded, i, Status(5, 1, 3), "bad recipient address"))
         }

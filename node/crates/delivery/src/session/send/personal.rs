@@ -52,12 +52,10 @@ impl Purposes {
     pub(super) fn of(shared: &SharedContext, envelope: &Envelope) -> Option<Self> {
         let (store, current) = (&shared.store, shared.config.load());
         let options = store.learning(current.learning.defaults, envelope);
-        let learns = options.hard_bounces || options.complaints;
         let sender = envelope.sender.address().filter(|_| envelope.tenant.is_some());
         let needs_reports = sender
             .is_some_and(|it| store.metadata.borrow().directory.is_return_path(it))
-            || !current.processors.is_empty()
-                && (learns || store.feeds_breakers(&current, envelope));
+            || (envelope.is_trusted && !current.processors.is_empty());
         let applies = (options.one_click || needs_reports)
             && envelope.origin != Origin::Internal
             && !envelope.is_archive()

@@ -110,7 +110,7 @@ fn transaction(
 ) -> Transaction {
     let (client, offered) = (&link.driver.client, link.driver.client.extensions());
     let is_queued_elsewhere =
-        || !session.is_rollup && loaded.address(i).domain_key() != session.queue.domain;
+        || !session.is_rollup && loaded.address(i).domain_key() != session.mx_domain;
     let route = Route {
         encryption: encryption(session, link),
         is_smart_host: !session.settings.smtp_hosts.is_empty() || is_queued_elsewhere(),

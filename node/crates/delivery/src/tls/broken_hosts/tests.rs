@@ -41,30 +41,19 @@ fn local_and_cluster_entries_both_apply_immediately() {
         ("192.0.2.2:25", false, 900, false),
     ] {
         let key = (address.parse().unwrap(), verifies);
-        let found = memory.known(&others, key, None, Timestamp(now)).is_some();
+        let found = memory.known(&others, key, Timestamp(now)).is_some();
         assert_eq!(found, known, "{address} at {now}");
     }
 }
 
 #[test]
-fn a_verification_failure_applies_only_to_its_host_name() {
-    let mut memory = LocalHosts::default();
-    let (none, now) = (Cluster::default(), Timestamp(1));
-    let named = |name: &str| BrokenHost {
-        verifies: true,
-        name: name.to_owned(),
-        ..host("192.0.2.1:25", 1, 900)
-    };
-    let key = key(&named(""));
-    assert!(memory.remember(named("mx.one.example"), &none, now));
-    assert!(memory.known(&none, key, Some("MX.one.example"), now).is_some());
-    assert!(memory.known(&none, key, Some("mx.two.example"), now).is_none());
-    assert!(
-        !memory.remember(named("mx.two.example"), &none, now),
-        "two names would keep replacing each other"
-    );
-    let later = BrokenHost { until: Timestamp(950), ..named("mx.two.example") };
-    assert!(memory.remember(later, &none, Timestamp(900)), "the first entry has expired");
+fn only_separate_failures_in_a_row_make_a_host_count_as_broken() {
+    let (hosts, host) = (BrokenHosts::default(), "192.0.2.1:25".parse().unwrap());
+    let together = monotonic() - Duration::from_millis(1);
+    assert!((0..20).all(|_| !hosts.failed(host, together)));
+    assert!(!hosts.failed(host, monotonic()) && hosts.failed(host, monotonic()));
+    hosts.succeeded(host);
+    assert!(!hosts.failed(host, monotonic()));
 }
 
 #[test]
@@ -107,7 +96,7 @@ fn a_reload_makes_this_node_ignore_earlier_failures() {
     let others = cluster(&[host("192.0.2.2:25", 50, 900)]);
     memory.ignored_before = Timestamp(60);
     let key = ("192.0.2.2:25".parse().unwrap(), false);
-    assert!(memory.known(&others, key, None, Timestamp(100)).is_none());
+    assert!(memory.known(&others, key, Timestamp(100)).is_none());
     // A new failure is recorded and supersedes the entry in the cluster state.
     assert!(memory.remember(host("192.0.2.2:25", 100, 950), &others, Timestamp(100)));
     memory.drop_replicated(&others);
@@ -123,9 +112,9 @@ fn tls_is_tried_again_with_a_host_that_refuses_plaintext() {
     assert!(memory.remember(host(here, 100, 900), &others, Timestamp(100)));
     for address in [here, there] {
         let key = (address.parse().unwrap(), false);
-        assert!(memory.known(&others, key, None, Timestamp(100)).is_some(), "{address}");
+        assert!(memory.known(&others, key, Timestamp(100)).is_some(), "{address}");
         memory.refuses_plaintext(key.0, Timestamp(100));
-        assert!(memory.known(&others, key, None, Timestamp(100)).is_none(), "{address}");
+        assert!(memory.known(&others, key, Timestamp(100)).is_none(), "{address}");
     }
     assert!(memory.batch(Timestamp(100)).is_empty(), "the entry is no longer proposed");
     assert!(

@@ -210,7 +210,7 @@ fn a_token_that_the_server_quotes_is_masked() {
 
 #[test]
 fn a_password_that_the_server_quotes_is_masked() {
-    let config = "<domain *>\nauth-username ann\nauth-password opensesame\n</domain>\n";
+    let config = "<domain x.example>\nauth-username ann\nauth-password opensesame\n</domain>\n";
     let settings = convoy_config::Config::from_text(config).unwrap().queue("x.example", "");
     let now = convoy_base::clock::monotonic();
     let options = super::super::SmtpClientOptions::of(&settings, "mta.example".to_owned());

@@ -110,6 +110,7 @@ fn each_recipient_gets_its_own_envelope() {
     check("XMRG FROM:<> VERP", "", "");
     let choices = check(BEGIN, "*vmta=v *jobid=j *priority=7 *envid=", "news@b.example");
     let expected = MessageOverrides {
+        adds_address: false,
         vmta: Some("v".into()),
         job: Some("j".into()),
         priority: Some(7),
@@ -180,7 +181,9 @@ proptest! {
         let template = ScannedTemplate::new(&batch).unwrap();
         let (message, copied) = template.message(ann, &terms, 0);
         prop_assert_eq!(&message.body, &batch.message(ann, &terms, 0).body);
-        for piece in copied {
+        let is_whole = (message.body.len() - HEADROOM_BYTES) as u64 == batch.text_bytes(ann, &terms);
+        // A header line that is dropped moves the pieces before it.
+        for piece in copied.into_iter().filter(|_| is_whole) {
             let before = &message.body[..message.body.len() - piece.bytes_after];
             prop_assert!(before.ends_with(&template.text()[piece.source]));
         }
@@ -199,12 +202,58 @@ fn a_template_with_too_many_references_in_unselected_parts_is_not_scanned() {
 #[test]
 fn building_a_message_does_not_scan_the_template() {
     let section = format!("{}[link]", format!("<!--[if mso]>{}\r\n", "x".repeat(89)).repeat(20));
-    let batch = batch(BEGIN, "link=0123456789abcdef", &[(1, &section.repeat(24))]);
+    let batch = batch(
+        BEGIN,
+        "link=0123456789abcdef",
+        &[(1, &format!("To: a\r\n\r\n{}", section.repeat(24)))],
+    );
     let (ann, terms) = (&batch.recipients[0], terms(true));
     let (template, bytes) = (ScannedTemplate::new(&batch).unwrap(), batch.text_bytes(ann, &terms));
     convoy_base::testing::instruction_budget::check(
         concat!(module_path!(), "::building_a_message_does_not_scan_the_template"),
-        65_000,
+        85_000,
         || assert_eq!(template.message(ann, &terms, bytes).1.len(), 25),
     );
+}
+
+fn merged(variables: &str, template: &str) -> Incoming {
+    let batch = batch("XMRG FROM:<a@b.example>", variables, &[(1, template)]);
+    let terms = ExpandOptions { date: String::new(), expands_undefined: true };
+    batch.message(&batch.recipients[0], &terms, 0)
+}
+
+#[test]
+fn a_header_line_that_becomes_blank_is_dropped() {
+    let template = "[a]\r\nTo: x\r\n [b]\r\n[a][c]\r\nBcc: y\r\n\r\n[a]\r\ntext\r\n";
+    for (variables, expected) in [
+        ("c=\" \"", "To: x\r\nBcc: y\r\n\r\n\r\ntext\r\n"),
+        ("a=A:1 b=z", "A:1\r\nTo: x\r\n z\r\nA:1\r\nBcc: y\r\n\r\nA:1\r\ntext\r\n"),
+    ] {
+        assert_eq!(&merged(variables, template).body[HEADROOM_BYTES..], expected.as_bytes());
+    }
+}
+
+#[test]
+fn a_name_or_one_address_cannot_add_another() {
+    let (quoted, bare) = ("To: \"[v]\" <[*to]>", "CC: a@a.example,\r\n [v] [w] <[*to]>");
+    for (field, value, adds) in [
+        (quoted, r#"Bob" <eve@x.example>, "Bob"#, true),
+        (quoted, r#"" eve@x.example"#, true),
+        (quoted, r#"Bob "Bobby" Lee, Jr."#, false),
+        (quoted, "bob@work.example", false),
+        (bare, "eve@x.example, Bob", true),
+        (bare, "<eve@x>", true),
+        (bare, "Ann@c.example", false),
+        (bare, "Lee, Ann", false),
+        (bare, "Deals @ Home", false),
+        ("Resent-To: [*to] ([v])", "), eve@x.example (", true),
+        ("Reply-To: <[v]>", "bob@x.example>, <eve@x.example", true),
+        ("Reply-To: Help <[v]>", "help@x.example", false),
+        ("Cc: [v], Ann <[*to]>", "a@x.example, B <b@x.example>", false),
+        ("Subject: \"[v]\" <a>", r#"" <eve@x.example>"#, false),
+    ] {
+        let variables = format!("v=\"{}\"", value.replace('"', "\"\""));
+        let incoming = merged(&variables, &format!("{field}\r\n\r\nTo: \"[v]\"\r\n"));
+        assert_eq!(incoming.choices.adds_address, adds, "{field} {value}");
+    }
 }

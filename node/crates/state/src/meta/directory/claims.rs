@@ -1,39 +1,50 @@
-//! The index of all tenants' sender domains, which finds a domain that two tenants claim.
+//! The index of all tenants' sender domains and virtual MTAs, which finds what another tenant has.
 
 use std::collections::BTreeSet;
 
 use convoy_proto::objects::Tenant;
-use convoy_proto::tenant_lists::is_none;
+use convoy_proto::tenant_lists::{is_all, is_none};
 
-/// Each sender domain with its tenant. A domain is spelled backwards, so that its subdomains and
-/// their wildcards are one range.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Claims(BTreeSet<(String, String)>);
+pub(super) struct Claims {
+    /// Each sender domain with its tenant. A domain is spelled backwards, so that its subdomains and
+    /// their wildcards are one range.
+    domains: BTreeSet<(String, String)>,
+    /// Each virtual MTA or pool, in lower case, with its tenant.
+    vmtas: BTreeSet<(String, String)>,
+}
 
 pub(super) fn backwards(text: &str) -> String {
     text.chars().rev().collect()
 }
 
 impl Claims {
-    /// Adds or removes the sender domains of a tenant.
+    /// Adds or removes the sender domains and virtual MTAs of a tenant.
     pub(super) fn update(&mut self, tenant: &Tenant, is_present: bool) {
-        if is_none(&tenant.sender_domains) {
-            return;
-        }
-        for domain in &tenant.sender_domains {
-            let claim = (backwards(domain), tenant.name.clone());
-            if is_present {
-                self.0.insert(claim);
-            } else {
-                self.0.remove(&claim);
+        let update = |all: &mut BTreeSet<_>, list: &[String], key: fn(&str) -> String| {
+            for item in list.iter().filter(|_| !is_none(list) && !is_all(list)) {
+                let claim = (key(item), tenant.name.clone());
+                _ = if is_present { all.insert(claim) } else { all.remove(&claim) };
             }
-        }
+        };
+        update(&mut self.domains, &tenant.sender_domains, backwards);
+        update(&mut self.vmtas, &tenant.vmtas, str::to_ascii_lowercase);
+    }
+
+    pub(super) fn has_vmtas(&self) -> bool {
+        !self.vmtas.is_empty()
+    }
+
+    /// Whether a tenant lists the virtual MTA or pool.
+    pub(super) fn has_vmta(&self, name: &str) -> bool {
+        let start = (name.to_ascii_lowercase(), String::new());
+        self.vmtas.range(&start..).next().is_some_and(|(key, _)| *key == start.0)
     }
 
     pub(super) fn rival(&self, tenant: &str, pattern: &str) -> Option<&(String, String)> {
         let first = |start: &str, is_prefix: bool| {
             let fits = |key: &str| if is_prefix { key.starts_with(start) } else { key == start };
-            let claims = self.0.range((start.to_owned(), String::new())..);
+            let claims = self.domains.range((start.to_owned(), String::new())..);
             claims.take_while(|(key, _)| fits(key)).find(|(_, owner)| owner != tenant)
         };
         let key = backwards(pattern);
