@@ -42,6 +42,10 @@ def initialise(mtad: str, directory: Path) -> None:
     place = ["--listen-address", "127.0.0.1", "--out", str(directory)]
     subprocess.check_output([mtad, "init", *names, *place])
     subprocess.check_output(["openssl", "genrsa", "-out", directory / "dkim.pem", "2048"])
+    relay = directory / "relay.pem"
+    subject = ["-subj", "/CN=relay", "-addext", "subjectAltName=IP:127.0.0.1"]
+    request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", *subject]
+    subprocess.check_output([*request, "-keyout", relay, "-out", relay], stderr=subprocess.DEVNULL)
 
 
 def main(path: str, mtad: str, port: str, *chosen: str) -> int:

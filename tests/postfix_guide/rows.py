@@ -188,7 +188,7 @@ CLIENT_SASL = (
     "smtp_sasl_auth_enable = yes; smtp_sasl_security_options =; smtp_tls_security_level = may; "
     "smtp_sasl_password_maps = inline:{$relay=all:secret, shop@example.com=shop:shop-secret}; "
 )
-LOGIN = domain("auth-username all; auth-password secret", "{relay}")
+LOGIN = domain("auth-username all; auth-password secret; smtp-tls-ca-file $relay_ca", "{relay}")
 
 
 @row("smtp_sasl_password_maps", CLIENT_SASL, LOGIN)

@@ -57,13 +57,14 @@ class Site:
         self.stack, self.here, self.initial, self.port = stack, here, initial, port
         self.certificate, key = initial / "tls-certificate.pem", initial / "tls-key.pem"
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        tls.load_cert_chain(self.certificate, key)
+        tls.load_cert_chain(initial / "relay.pem")
         self.relay, self.other = Relay(tls), Relay(tls)
         serve(stack, self.relay)
         serve(stack, self.other)
         self.values = {
             "here": here, "port": port, "relay": self.relay.route, "other": self.other.route,
             "certificate": self.certificate, "key": key, "dkim_key": initial / "dkim.pem",
+            "relay_ca": initial / "relay.pem",
         }
 
     def write(self, name: str, text: str) -> Path:

@@ -214,7 +214,13 @@ async fn a_domain_in_a_rollup_keeps_its_tls_requirement_and_shares_the_limits() 
     );
     let node = Node::start(directory.path(), &config).await?;
     node.submit("ann@partner.example", "").await?;
+    node.mtactl(&["pause", "queue", "filter.rollup/*"]).await?;
     node.submit("ann@margin.example", &format!("X-Margin: {MARKER}\n")).await?;
+    let why = async || node.mtactl(&["why", "margin.example"]).await.ok();
+    eventually("the pause", async || why().await.filter(|it| it.contains("filter.rollup/*")))
+        .await?;
+    ensure!(sink.messages().is_empty());
+    node.mtactl(&["resume", "queue", "filter.rollup/*"]).await?;
     node.row("d", "ann@margin.example").await?;
     let limits = node.mtactl(&["show", "limits"]).await?;
     ensure!(limits.contains("filter.rollup/{default}"), "{limits}");

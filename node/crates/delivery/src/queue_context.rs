@@ -75,7 +75,9 @@ impl QueueContext {
         Arc::new(Self {
             reroute_targets: targets(&|queue| in_force(queue).settings),
             permanent_targets: targets(&|queue| config.queue(&queue.domain, &queue.vmta)),
-            paused_by: pauses.paused_by(&name).map(ToString::to_string),
+            paused_by: pauses
+                .paused_with(&name, &config.shared_queues(&name))
+                .map(ToString::to_string),
             limits: QueueLimits::new(
                 &config,
                 &SourceLimits::new(&settings, &name).sharing(&shared_queues),

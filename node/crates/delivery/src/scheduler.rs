@@ -105,7 +105,7 @@ impl Scheduler {
         let mut is_full = false;
         for (queue, rest) in due {
             let Some(live) = self.live.get_mut(&queue) else {
-                match held.paused_by(&queue) {
+                match held.paused_with(&queue, &self.shared.config.load().shared_queues(&queue)) {
                     Some(_) => self.parked.extend([queue]),
                     None => self.start(&queue, rest, ctx),
                 }

@@ -98,8 +98,10 @@ fn source(config: &Config, name: &str) -> Result<(SubmitChannel, IpAddr, SourceS
         }
         _ => return Err(format!("`{name}` is neither an IP address nor the name of a <source>")),
     };
-    // A blind copy does not change what the recipient gets.
-    Ok((channel, client, SourceSettings { bcc: None, ..Arc::unwrap_or_clone(settings) }))
+    // A blind copy does not change what the recipient gets. A client whose mail goes out is trusted,
+    // if only after a login.
+    let settings = Arc::unwrap_or_clone(settings);
+    Ok((channel, client, SourceSettings { bcc: None, always_allow_relaying: true, ..settings }))
 }
 
 fn incoming(

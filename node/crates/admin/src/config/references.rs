@@ -10,7 +10,7 @@ use convoy_config::Config;
 use convoy_proto::admin::HealthFinding;
 use convoy_proto::finding::Kind;
 use convoy_proto::objects::{DkimKey, DkimKeyState, Tenant, User};
-use convoy_proto::tenant_lists::is_none;
+use convoy_proto::tenant_lists::{is_all, is_none};
 use convoy_state::meta::directory::Directory;
 
 /// How many of those who need it are named for a missing thing.
@@ -62,7 +62,7 @@ fn needs(directory: &Directory, config: &Config, counts: fn(&Tenant) -> bool) ->
     let tenants = directory.page::<Tenant>(None, "", usize::MAX);
     for tenant in tenants.iter().map(|entry| &entry.value).filter(|tenant| counts(tenant)) {
         let Tenant { name, vmtas, content_filters, .. } = tenant;
-        let is_lost = |it: &&String| !is_none(vmtas) && !exists(it);
+        let is_lost = |it: &&String| !is_none(vmtas) && !is_all(vmtas) && !exists(it);
         match vmtas.iter().filter(is_lost).collect::<Vec<_>>().as_slice() {
             lost @ [first, ..] if lost.len() == vmtas.len() => add(Missing::LastVmta, first, name),
             lost => lost.iter().for_each(|vmta| add(Missing::FurtherVmta, vmta, name)),
@@ -154,7 +154,8 @@ mod tests {
     #[test]
     fn what_exists_or_is_not_needed_is_not_reported() {
         let directory = Directory::default();
-        for (name, vmtas) in [("a", ""), ("b", "none"), ("c", "kept pool {default}")] {
+        for (name, vmtas) in [("a", ""), ("b", "none"), ("all", "*"), ("c", "kept pool {default}")]
+        {
             directory.insert(tenant(name, vmtas, "scan"), "");
         }
         directory.insert(user("app", "apps"), "");

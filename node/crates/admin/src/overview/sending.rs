@@ -92,9 +92,12 @@ pub(super) fn unverified_logins(ports: &Ports) -> Vec<HealthFinding> {
         let statement = format!("mail in {queue} waits, because its smart host is not verified");
         let finding =
             Kind::SmartHostUnverified.of(&queue, statement).with_details(faults.get(&queue)?);
-        let step = "put the host's CA into `smtp-tls-ca-file FILE` beside `auth-username`, and \
-                    give the name on its certificate in `smtp-hosts`";
-        Some(finding.harming(stats.recipients).with_step(step))
+        let step = format!(
+            "put the host's CA into `smtp-tls-ca-file FILE` beside `auth-username`, give the name on \
+             its certificate in `smtp-hosts`, apply the change and run `{}`",
+            mtactl("schedule %", &[&queue.to_string()])
+        );
+        Some(finding.harming(stats.recipients).with_step(&step))
     });
     findings.collect()
 }

@@ -212,7 +212,8 @@ pub(crate) async fn with_states(
     };
     let (held, modes) = (PauseMatcher::new(&ports.queue.pause_rules()), Modes::new(ports));
     let paused_by = |name: &QueueName| {
-        held.paused_by(name).or_else(|| held.paused_by(&selection.own_queue(name)?))
+        let shared = ports.runtime.config().shared_queues(name);
+        held.paused_with(name, &shared).or_else(|| held.paused_by(&selection.own_queue(name)?))
     };
     let now = Timestamp::now();
     let (all, missing) =

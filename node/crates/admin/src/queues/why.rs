@@ -55,6 +55,7 @@ impl PauseIndex {
         let applies = |rule: &QueuePattern| {
             let is_member = |domain| self.config.queue_domain(domain, &queue.vmta) == queue.domain;
             rule.matches(queue)
+                || self.config.shared_queues(queue).iter().any(|it| rule.matches(it))
                 || own.map_or_else(
                     || {
                         rule.matches_vmta(&queue.vmta)

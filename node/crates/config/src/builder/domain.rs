@@ -15,6 +15,7 @@ use crate::settings::{
     Interruption, PerSource, Priority, Rate, RecordedEvents, TlsFallback, TlsVersions,
 };
 use crate::syntax::command_line;
+use crate::syntax::url::WebUrl;
 use crate::syntax::value::Value;
 
 /// Recipients per transaction when the configuration says unlimited.
@@ -212,9 +213,14 @@ fn delivery_type(view: &View<'_>) -> DeliveryType {
 /// The endpoint for HTTP delivery. It uses the same TLS settings and timeouts as delivery to SMTP
 /// servers.
 fn endpoint(view: &View<'_>) -> Option<Endpoint> {
+    let url_of = |view: &View<'_>| view.text("http-delivery-url")?.parse::<WebUrl>().ok();
+    let (url, headers) = (url_of(view)?, "http-delivery-extra-headers");
+    // The headers may have a secret, which belongs to the host of the URL beside them.
+    let is_meant =
+        url_of(&view.starting_at(view.rank(headers))).is_none_or(|it| it.host == url.host);
     Some(Endpoint {
-        url: view.text("http-delivery-url")?.parse().ok()?,
-        extra_headers: view.path("http-delivery-extra-headers"),
+        url,
+        extra_headers: view.path(headers).filter(|_| is_meant),
         tls: client_tls(view),
         gzip: false,
         connect_timeout: view.time("connect-timeout"),

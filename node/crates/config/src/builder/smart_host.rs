@@ -21,13 +21,13 @@ pub(super) fn route(view: &View<'_>) -> Vec<Vec<RouteHost>> {
 ///
 /// It belongs to the hosts of the `smtp-hosts` line that is in its section or that the section
 /// inherits. Without one, it belongs to the hosts of the section's domains; in `<domain *>`, to the
-/// smart hosts only.
+/// smart hosts if there are any.
 fn for_route(view: &View<'_>, name: &str) -> Option<String> {
     let text = view.text(name)?;
     let (hosts, meant) = (route(view).concat(), route(&view.starting_at(view.rank(name))).concat());
     let is_meant = |host: &RouteHost| meant.iter().any(|it| it.target == host.target);
     let fits = match (hosts.is_empty(), meant.is_empty()) {
-        (true, true) => !view.is_general(name),
+        (true, true) => !view.is_general(name) || view.is_direct || view.text("queue-to").is_some(),
         (true, false) => false,
         (false, true) => true,
         (false, false) => hosts.iter().all(is_meant),

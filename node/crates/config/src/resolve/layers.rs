@@ -67,12 +67,14 @@ pub(crate) struct View<'a> {
     layers: Vec<&'a Settings>,
     /// The directives that are not read from a layer.
     masked: Vec<(&'a Settings, &'static str)>,
+    /// Whether the configuration names no next hop at all, so that all mail goes to MX hosts.
+    pub(crate) is_direct: bool,
 }
 
 impl<'a> View<'a> {
     /// `layers` starts with the highest precedence. Defaults come from `scope`.
     pub(crate) fn new(scope: Scope, layers: Vec<&'a Settings>) -> Self {
-        Self { scope, layers, masked: Vec::new() }
+        Self { scope, layers, masked: Vec::new(), is_direct: false }
     }
 
     /// The layers other than `<domain *>`.

@@ -129,7 +129,9 @@ impl DomainLevels {
         let layers = tables.into_iter().flatten().flat_map(|table| {
             table.matching(&domain).into_iter().map(|index| table.settings(index))
         });
-        View::new(Scope::Domain, layers.collect())
+        let mut view = View::new(Scope::Domain, layers.collect());
+        view.is_direct = !self.has("smtp-hosts") && !self.has("queue-to");
+        view
     }
 
     /// Sample queues (domain, virtual MTA) that together cover every `<domain>` section.

@@ -147,7 +147,10 @@ fn credentials_go_only_to_the_hosts_beside_which_they_are_set() {
             (&relay, "smtp-hosts other.example", false),
             (&relay, "smtp-hosts relay.example;other.example", false),
             (&relay, "smtp-hosts other.example\nauth-username c", false),
-            (login, "", false),
+            (login, "", true),
+            (login, "</domain>\n<domain a.example>\nsmtp-hosts relay.example", false),
+            (&format!("{login}\nqueue-to {PARTNER}"), "", true),
+            (&format!("{login}\nqueue-to relay.example"), "queue-to \"\"", false),
             (login, "smtp-hosts relay.example", true),
             ("smtp-hosts relay.example", login, true),
             ("", login, true),
@@ -158,5 +161,17 @@ fn credentials_go_only_to_the_hosts_beside_which_they_are_set() {
                 || settings.auth.as_ref().is_some_and(|it| !it.password.is_empty());
             assert_eq!(has_secret, expected, "{general}\n\n{own}");
         }
+    }
+}
+
+#[test]
+fn extra_headers_go_only_to_the_host_beside_which_they_are_set() {
+    let general = "type http-delivery\nhttp-delivery-url https://a.example/\n\
+                   http-delivery-extra-headers /token";
+    for (url, expected) in [("https://a.example/other", true), ("https://b.example/", false)] {
+        let own = section(PARTNER, &format!("http-delivery-url {url}"));
+        let settings = config(&(section("*", general) + &own)).queue(PARTNER, DEFAULT_VMTA);
+        let crate::settings::DeliveryType::Http(to) = &settings.delivery_type else { panic!() };
+        assert_eq!(to.extra_headers.is_some(), expected, "{url}");
     }
 }

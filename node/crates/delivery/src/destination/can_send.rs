@@ -16,7 +16,8 @@ pub(crate) fn can_send_now(shared: &SharedContext, queue: &QueueName) -> bool {
     let config = shared.config.load();
     let settings = config.queue(&queue.domain, &queue.vmta);
     let pauses = PauseMatcher::new(&shared.store.pause_rules.borrow());
-    let paused_by = pauses.paused_by(queue).map(ToString::to_string);
+    let paused_by =
+        pauses.paused_with(queue, &config.shared_queues(queue)).map(ToString::to_string);
     let lacks_source = !has_source(shared, &config, queue, settings.adaptive_shaping.is_some());
     let facts = QueueFacts { paused_by: paused_by.as_deref(), lacks_source, ..Default::default() };
     blocker(None, &facts).is_none() && !shared.backoff.is_backoff(queue, &settings)

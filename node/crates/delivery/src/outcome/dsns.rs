@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{DEFAULT_VMTA, MessageId, QueueName};
-use convoy_config::settings::DeliveryType;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::dsn::{self, Dsn, DsnRecipient, DsnTemplates, Kind};
@@ -169,13 +168,10 @@ fn outcome_for_sender<'a>(
     result: &'a RecipientResult,
 ) -> Cow<'a, Outcome> {
     let outcome = &result.outcome;
-    // The output of a program or a web server is internal.
-    if !stored.envelope.is_trusted && settings.delivery_type != DeliveryType::Smtp {
-        return Cow::Owned(Outcome {
-            reason: String::new(),
-            mta: String::new(),
-            ..outcome.clone()
-        });
+    // The response may be that of an internal server or program.
+    if !stored.envelope.is_trusted {
+        let [reply, reason, mta] = <[String; 3]>::default();
+        return Cow::Owned(Outcome { reply, reason, mta, ..*outcome });
     }
     // A bounce processor that matches text would bar the address for the reply of a wave.
     if result.reason.is_some_and(Reason::is_wave) {

@@ -302,7 +302,9 @@ impl SessionContext {
     }
 
     pub(super) fn is_paused(&self) -> bool {
-        PauseMatcher::new(&self.shared.store.pause_rules.borrow()).paused_by(&self.queue).is_some()
+        let pauses = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
+        let mut queues = self.shared_queues.iter().map(|it| &it.0).chain([&self.queue]);
+        queues.any(|queue| pauses.paused_by(queue).is_some())
     }
 
     /// The queue's settings in its current mode.

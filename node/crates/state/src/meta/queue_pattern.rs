@@ -32,6 +32,12 @@ impl PauseMatcher {
         self.queues().find(|p| p.matches(queue))
     }
 
+    /// Like [`Self::paused_by`], for a queue that also stops with the `shared` ones.
+    #[must_use]
+    pub fn paused_with(&self, queue: &QueueName, shared: &[QueueName]) -> Option<&QueuePattern> {
+        std::iter::once(queue).chain(shared).find_map(|queue| self.paused_by(queue))
+    }
+
     /// The pattern that pauses this recipient's queue or domain, if any.
     #[must_use]
     pub fn recipient_paused_by(&self, recipient: &Recipient) -> Option<&QueuePattern> {

@@ -145,7 +145,10 @@ impl Circumstances {
         Facts {
             queue: queue.to_string(),
             now: Timestamp::now(),
-            paused_by: self.pauses.paused_by(queue).map(ToString::to_string),
+            paused_by: self
+                .pauses
+                .paused_with(queue, &self.config.shared_queues(queue))
+                .map(ToString::to_string),
             is_in_backoff: backoff.is_some(),
             lacks_sources: self.modes.lacks_sources(queue),
             disabled: disabled.iter().map(learned).map(source).collect(),

@@ -83,7 +83,8 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "With \"type http-delivery\", this directive names a file of additional HTTP headers, \
              one \"Name: value\" per line. These headers override the headers that Convoy would \
-             send, such as Content-Type. The file is read for each request.",
+             send, such as Content-Type. The file is read for each request. A section whose URL \
+             has another host does not inherit it.",
         ),
     Directive::new("add-x-msys-api-header", DOMAIN, BOOLEAN)
         .default("no")

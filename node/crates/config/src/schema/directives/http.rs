@@ -34,11 +34,12 @@ pub(super) const TABLE: &[Directive] = &[
     .example("http-access 127.0.0.1 monitor")
     .doc(
         "Access level of a network's clients in the web monitor. The level \"none\" denies access, \
-         and \"monitor\" allows reading. The levels \"operator\" and \"admin\" also allow pausing, \
+         and \"monitor\" allows reading, without recipients' addresses. \
+         The levels \"operator\" and \"admin\" also allow pausing, \
          resuming, retrying and deleting queues. The first line that matches a client applies, and \
          a client that matches no line is denied. Convoy's web monitor neither shows logs nor \
          edits the configuration, so \"monitor,deny-logs\" is equivalent to \"monitor\", and \
-         \"admin\" is equivalent to \"operator\".",
+         \"admin\" differs from \"operator\" only in that its clients may send keys in plaintext.",
     ),
     Directive::new("http-mgmt-source", GLOBAL, &[Arg::required("CIDR", Kind::Network)])
         .repeated()
@@ -63,7 +64,8 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "A key of 32 to 128 letters, digits and underscores. A request with this key in the \
              X-API-Key header may read the web monitor and send it commands, from any address. A \
-             remote client must use HTTPS.",
+             remote client must use HTTPS, unless \
+             http-access gives its address the level admin.",
         ),
     Directive::new("http-auth-proxy", GLOBAL, &[Arg::required("CIDR", Kind::Network)])
         .node_local()
