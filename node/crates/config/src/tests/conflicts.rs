@@ -325,8 +325,6 @@ fn only_a_wide_network_makes_an_open_relay() {
     assert!(is_open(&(relaying("0/0") + &source("192.0.2.1", "always-allow-relaying no"))));
 }
 
-const ROLLUP: &str = "<mx-rollup-list>\nmx *.google.com google.rollup\n</mx-rollup-list>\n";
-
 #[test]
 fn a_virtual_mta_without_a_key_is_reported_if_another_signs() {
     let (sign, new) = (domain("*", "dkim-sign yes"), vmta("new", "host-name new.example"));
