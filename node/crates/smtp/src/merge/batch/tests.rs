@@ -181,7 +181,8 @@ proptest! {
         let template = ScannedTemplate::new(&batch).unwrap();
         let (message, copied) = template.message(ann, &terms, 0);
         prop_assert_eq!(&message.body, &batch.message(ann, &terms, 0).body);
-        let is_whole = (message.body.len() - HEADROOM_BYTES) as u64 == batch.text_bytes(ann, &terms);
+        let bytes = (message.body.len() - HEADROOM_BYTES) as u64;
+        let is_whole = bytes == batch.text_bytes(ann, &terms);
         // A header line that is dropped moves the pieces before it.
         for piece in copied.into_iter().filter(|_| is_whole) {
             let before = &message.body[..message.body.len() - piece.bytes_after];
