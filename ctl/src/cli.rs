@@ -47,7 +47,8 @@ const ABOUT: &str = "Administers a Convoy node or cluster";
 /// What `help basics` prints. The manual page and the reference have it too.
 const BASICS: &str = "\
 A queue holds the mail for one recipient domain that one virtual MTA (a set of source addresses and
-settings) sends. It is named DOMAIN/VMTA. Without /VMTA, the virtual MTA is {default}. In patterns,
+settings) sends. It is named DOMAIN/VMTA. Without /VMTA, the virtual MTA is {default}, except that
+commands which stop or restart queues take all queues of the domain. In patterns,
 * matches any characters: yahoo.com/*, */customer1, '*/*' (quote it for the shell).
 
 Exit codes:

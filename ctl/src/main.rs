@@ -15,6 +15,7 @@
 mod cli;
 mod client;
 mod commands;
+mod csv_file;
 mod deadline;
 mod dispatch;
 mod effect;

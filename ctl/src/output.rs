@@ -176,8 +176,9 @@ impl Output {
 
     /// Prints the findings, and returns the error that fails the command with `message`.
     pub(crate) fn fail_with(&self, answer: &CommandOutput, message: &str) -> Error {
-        let printed = self.raw(&self.format(answer, Some(message)));
-        printed.map_or_else(Error::from, |()| Error::Found(message.to_owned()))
+        // A closed pipe must not hide the failure.
+        let _closed = self.raw(&self.format(answer, Some(message)));
+        Error::Found(message.to_owned())
     }
 
     /// Like [`Self::fail_with`], for a command that found no fault but has no complete result.
@@ -195,8 +196,8 @@ impl Output {
             return error;
         }
         let message = plain(&error.to_string());
-        let printed = self.raw(&items.end(&json!({}), Some(&message)));
-        printed.map_or_else(Error::from, |()| Error::Found(message))
+        let _closed = self.raw(&items.end(&json!({}), Some(&message)));
+        Error::Found(message)
     }
 
     /// Prints text that is formatted already, without its bidirectional control characters.

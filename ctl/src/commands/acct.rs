@@ -142,7 +142,11 @@ fn pipes(pipes: &[AcctPipe]) -> String {
     let table = Columns::of(pipes)
         .left("node", |pipe| format!("n{}", pipe.node))
         .left("piped to", |pipe| &pipe.command)
-        .left("running", |pipe| if pipe.running { "yes" } else { "no" })
+        .left("running", |pipe| match (pipe.is_removed, pipe.running) {
+            (true, _) => "removed",
+            (_, true) => "yes",
+            _ => "no",
+        })
         .right("waiting", |pipe| pipe.waiting_rows)
         .right("lost", |pipe| pipe.lost_rows)
         .right("failures", |pipe| pipe.failures)

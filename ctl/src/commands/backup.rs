@@ -74,13 +74,17 @@ impl Backup {
   mtactl restore convoy.backup
 
 Every node checks the saved configuration first; after an error, nothing is changed. A restore adds
-and overwrites but removes nothing, and can be repeated. The membership and the CA are not changed.")]
+and overwrites but removes nothing, and can be repeated. The membership and the CA are not changed.
+In the cluster that made the backup, later changes of credentials and webhooks stay.")]
 pub(crate) struct Restore {
     /// File written by `mtactl backup`; - for standard input
     file: PathBuf,
     /// Restore even if some nodes are unreachable; they catch up when they return
     #[arg(long)]
     skip_unreachable: bool,
+    /// Also restore this user, key or webhook if it was changed or deleted after the backup; a pattern, or `configuration`; repeatable
+    #[arg(long, value_name = "NAME")]
+    revive: Vec<String>,
 }
 
 pub(crate) async fn backup(
@@ -161,6 +165,7 @@ async fn restore_all(connection: Connection, options: &Restore) -> Result<Restor
     let request = RestoreRequest {
         file: head.into(),
         skip_unreachable: options.skip_unreachable,
+        revive: options.revive.clone(),
         before_lists: sections.as_ref().is_some_and(Sections::has_entries),
     };
     let mut client = BackupsClient::new(connection.clone())
@@ -231,6 +236,7 @@ pub(crate) async fn restore(
         "configuration": reply.configuration.as_ref().map(push::data),
         "operatorToRenew": reply.operators_to_renew,
         "credentialEnabled": reply.credentials_enabled,
+        "laterChange": reply.later_changes,
         "dkimKeyWarning": reply.dkim_key_warnings,
     });
     let answer =
@@ -245,6 +251,10 @@ fn text(reply: &RestoreReply) -> String {
     let mut text = reply.configuration.as_ref().map(push::text).unwrap_or_default();
     text += &lines("Restored", &reply.restored);
     text += &lines("Not restored", &reply.not_restored);
+    text += &named(
+        "These were changed or deleted after the backup, and stay so without --revive NAME:",
+        &reply.later_changes,
+    );
     text += &enabled_text(&reply.credentials_enabled);
     text += &named("Not every node can open these DKIM keys:", &reply.dkim_key_warnings);
     if !reply.operators_to_renew.is_empty() {
@@ -272,7 +282,7 @@ fn named(heading: &str, names: &[String]) -> String {
     let mut text = format!("{heading}\n");
     text.extend(names.iter().take(MAX_NAMED).map(|name| format!("    {}\n", plain(name))));
     if names.len() > MAX_NAMED {
-        text += &format!("    and {} more, named in the node's log\n", names.len() - MAX_NAMED);
+        text += &format!("    and {} more, which --json lists\n", names.len() - MAX_NAMED);
     }
     text
 }
@@ -353,6 +363,6 @@ mod tests {
         let credentials_enabled = (0..102).map(|n| format!("API key k{n}")).collect();
         let text = text(&RestoreReply { credentials_enabled, ..RestoreReply::default() });
         assert!(text.contains("since:\n    API key k0\n"), "{text}");
-        assert!(text.ends_with("k99\n    and 2 more, named in the node's log\n"), "{text}");
+        assert!(text.ends_with("k99\n    and 2 more, which --json lists\n"), "{text}");
     }
 }

@@ -233,9 +233,17 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Suppress)
             // Find out about an unknown tenant before reading a long file.
             let tenant = details.list.tenant();
             transfer::Download::new(connection.clone(), tenant, String::new()).next(1).await?;
-            let upload = transfer::Upload::of_import(connection, replace, dry_run).await?;
+            let upload = transfer::Upload::of_import(connection.clone(), replace, dry_run).await?;
             let wanted = Wanted::new(conditions, ignore_status, ignore_column);
-            import::import(upload, output, file, details.template("import"), wanted, domains).await
+            import::import(
+                (connection, upload),
+                output,
+                file,
+                details.template("import"),
+                wanted,
+                domains,
+            )
+            .await
         }
         Suppress::Export { file, list } => {
             let download = transfer::Download::new(connection, list.tenant(), String::new());

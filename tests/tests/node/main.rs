@@ -53,6 +53,7 @@ mod proxies;
 mod queue_state;
 mod receiving_programs;
 mod recipient_access;
+mod records;
 mod release_hints;
 mod replay;
 mod replies;

@@ -3,7 +3,7 @@
 
 mod column;
 pub(crate) mod dates;
-pub(crate) mod dialect;
+mod dialect;
 mod file;
 mod row;
 
@@ -13,7 +13,7 @@ use std::path::Path;
 
 pub(crate) use self::column::Column;
 use self::file::{FileReader, ReadError};
-pub(crate) use self::row::{Row, date, matches_filter};
+pub(crate) use self::row::{Row, date, matches_filter, text};
 use super::options::RowFilter;
 use crate::error::Error;
 

@@ -126,8 +126,7 @@ fn line(values: &csv::ByteRecord) -> Result<String, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::Local(error.to_string());
     let mut writer =
         csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).from_writer(Vec::new());
-    let cells =
-        values.iter().map(|cell| csv_cell::escape(String::from_utf8_lossy(cell)).into_owned());
+    let cells = values.iter().map(|cell| csv_cell::escape(csv_reader::text(cell)).into_owned());
     writer.write_record(cells).map_err(|error| failed(&error))?;
     let bytes = writer.into_inner().map_err(|error| failed(&error))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())

@@ -16,7 +16,8 @@ use convoy_proto::normalize_reply::normalize_whole_reply;
 use convoy_proto::text_codec::own_failure;
 use tokio::sync::mpsc;
 
-use self::comparison::{Case, Comparison, Logged};
+use self::comparison::{Case, Comparison};
+pub(crate) use self::comparison::{HARD_CATEGORIES, Logged};
 use super::csv_reader::{self, Column, Row};
 use super::options::{Replay, RowFilter};
 use crate::client::Connection;

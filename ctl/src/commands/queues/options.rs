@@ -6,6 +6,8 @@ use clap::{Args, Subcommand, ValueEnum};
 /// Help for a queue pattern. It warns that a bare domain does not select all mail for that domain.
 pub(crate) const QUEUE_PATTERN_HELP: &str =
     "Queue pattern; a bare domain means DOMAIN/{default}, and 'DOMAIN/*' all queues of the domain";
+/// Help for the pattern of a command that stops or restarts queues.
+pub(crate) const QUEUES_HELP: &str = "Queue pattern; a bare domain means all queues of the domain";
 /// Help for an argument that names a single queue instead of a pattern.
 pub(crate) const QUEUE_NAME_HELP: &str = "Queue name; a bare domain means DOMAIN/{default}";
 

@@ -2,14 +2,11 @@
 
 pub(crate) mod options;
 
-use std::io::{self, IsTerminal as _, Write as _};
-
 use convoy_proto::admin::{
-    JobRequest, PauseRequest, PausesRequest, QueueRequest, QueuesRequest, RatesBy, RatesRequest,
-    ScheduleReply, ScheduleRequest, SetQueueModeRequest, Sort, SwitchReply, TenantRequest,
+    JobRequest, PauseRequest, PausesRequest, QueueRequest, ScheduleReply, ScheduleRequest,
+    SetQueueModeRequest, SwitchReply, TenantRequest,
 };
 use convoy_proto::format::{caveats, shell_word};
-use convoy_proto::idn::matches_address;
 use convoy_proto::jobs::PauseJobRequest;
 use convoy_proto::jobs::jobs_client::JobsClient;
 use convoy_proto::objects::{GetRequest, PauseTarget};
@@ -19,23 +16,18 @@ use serde_json::json;
 
 use self::options::{Pause, PauseOptions, Resume, Schedule, Set};
 use super::mode;
-use super::options::Mode;
 use crate::client::{Client, Connection, admin_client};
-use crate::commands::{CommandStatus, queues, senders};
+use crate::commands::{CommandStatus, senders};
 use crate::error::Error;
-use crate::format::{duration, plain};
+use crate::format::duration;
 use crate::missing;
 use crate::output::{CommandOutput, Output};
-
-/// The most queues that are examined for a hint.
-const MAX_OTHERS: u32 = 100;
 
 pub(crate) async fn pause(connection: &Connection, output: &Output, what: Pause) -> CommandStatus {
     let (mut client, mut job_tenant) = (admin_client(connection.clone()), None);
     let (target, name, options, mut said) = match what {
         Pause::Queue { pattern, note } => {
-            let said = confirmation("Queue(s) paused.", &pattern);
-            (PauseTarget::Queue, pattern, note, said)
+            (PauseTarget::Queue, pattern, note, "Queue(s) paused.".to_owned())
         }
         Pause::Job { id, tenant, note } => {
             job_tenant = tenant;
@@ -46,21 +38,15 @@ pub(crate) async fn pause(connection: &Connection, output: &Output, what: Pause)
     };
     said += &end_of(&options);
     let reply = match job_tenant {
-        None => send_pause(&mut client, target, name.clone(), options).await?,
+        None => send_pause(&mut client, target, name, options).await?,
         Some(tenant) => {
             let (reason, duration_ms) = reason_and_duration(options);
-            let request = PauseJobRequest { tenant, id: name.clone(), reason, duration_ms };
+            let request = PauseJobRequest { tenant, id: name, reason, duration_ms };
             JobsClient::new(connection.clone()).pause(request).await?.into_inner()
         }
     };
     output.check_names_if(target != PauseTarget::Tenant);
-    print_result(output, &reply, &said, "")?;
-    if target == PauseTarget::Queue {
-        let others = QueuesRequest { running: true, ..QueuesRequest::default() };
-        suggest_other_vmtas((&mut client, output), &name, "pause queue", "still send mail", others)
-            .await;
-    }
-    Ok(())
+    print_result(output, &reply, &said, "")
 }
 
 async fn pause_user(
@@ -137,18 +123,8 @@ pub(crate) async fn resume(
             return print_tenant_resumed(output, &reply);
         }
     };
-    let reply = client.resume_queue(QueueRequest { pattern: pattern.clone() }).await?.into_inner();
-    print_result(output, &reply, &confirmation("Queue(s) resumed.", &pattern), "resume queue")?;
-    let others = QueuesRequest { paused: true, ..QueuesRequest::default() };
-    suggest_other_vmtas(
-        (&mut client, output),
-        &pattern,
-        "resume queue",
-        "are still paused",
-        others,
-    )
-    .await;
-    Ok(())
+    let reply = client.resume_queue(QueueRequest { pattern }).await?.into_inner();
+    print_result(output, &reply, "Queue(s) resumed.", "resume queue")
 }
 
 /// Prints the result of `resume tenant`, which does not end a suspension.
@@ -181,78 +157,10 @@ pub(crate) async fn set(connection: &Connection, output: &Output, what: Set) -> 
             return super::recipients::set_priority(client, output, priority, filter).await;
         }
     };
-    let request = SetQueueModeRequest { pattern: pattern.clone(), mode: mode(chosen).into() };
+    let request = SetQueueModeRequest { pattern, mode: mode(chosen).into() };
     let reply = client.set_queue_mode(request).await?.into_inner();
     output.check_names_if(true);
-    print_result(
-        output,
-        &reply,
-        &confirmation("Queue mode set.", &pattern),
-        "set queue --mode=normal",
-    )?;
-    let (command, state, other) = match chosen {
-        Mode::Normal => ("set queue --mode=normal", "are in back-off mode", Mode::Backoff),
-        Mode::Backoff => ("set queue --mode=backoff", "are in normal mode", Mode::Normal),
-    };
-    let others = QueuesRequest { mode: mode(other).into(), ..QueuesRequest::default() };
-    suggest_other_vmtas((&mut client, output), &pattern, command, state, others).await;
-    Ok(())
-}
-
-/// Returns `said`, which is PowerMTA's confirmation text. If `pattern` is a bare domain, adds a
-/// sentence that says that only the domain's `{default}` queue is affected.
-pub(crate) fn confirmation(said: &str, pattern: &str) -> String {
-    match pattern.contains('/') {
-        true => said.to_owned(),
-        false => format!("{said} A domain alone means its queue {pattern}/{{default}}."),
-    }
-}
-
-/// Prints a hint about the domain's queues on other virtual MTAs. The command missed them if
-/// `pattern` is a bare domain, which selects only the `{default}` queue. `others` is the request
-/// that finds these queues, and `state` describes them in the hint.
-pub(crate) async fn suggest_other_vmtas(
-    (client, output): (&mut Client, &Output),
-    pattern: &str,
-    command: &str,
-    state: &str,
-    others: QueuesRequest,
-) {
-    let is_script = output.is_pmta() || output.is_machine_readable();
-    if pattern.contains('/') || (is_script && !io::stderr().is_terminal()) {
-        return;
-    }
-    let (all, is_pause) = (format!("{pattern}/*"), others.running);
-    let sort = Sort::Recipients.into();
-    let request = QueuesRequest { pattern: all.clone(), sort, max_items: MAX_OTHERS, ..others };
-    // The command has already succeeded, so errors in producing the hint are ignored.
-    let Ok((rows, _)) = queues::fetch_queues(client, request).await else { return };
-    let mut names: Vec<String> = rows.into_iter().map(|row| row.name).collect();
-    if is_pause {
-        // A queue whose mail flows is empty most of the time.
-        let by = RatesBy::Queue.into();
-        let recent = client.rates(RatesRequest { pattern: all, by, max_items: MAX_OTHERS }).await;
-        names.extend(recent.into_iter().flat_map(|it| it.into_inner().rates).map(|it| it.name));
-        let Ok(pauses) = client.pauses(PausesRequest {}).await else { return };
-        let pauses = pauses.into_inner().pauses;
-        for pause in pauses.iter().filter(|pause| pause.target() == PauseTarget::Queue) {
-            let own = |name: &str| Some(format!("{pattern}/{}", name.rsplit_once('/')?.1));
-            let is_paused = |name: &str| matches_address(&pause.name, name);
-            names.retain(|name| !is_paused(name) && own(name).is_some_and(|it| !is_paused(&it)));
-        }
-    }
-    if let Some(hint) = hint(pattern, command, state, &names) {
-        let _closed = writeln!(io::stderr(), "{hint}");
-    }
-}
-
-fn hint(pattern: &str, command: &str, state: &str, queues: &[String]) -> Option<String> {
-    let other = queues.iter().find(|name| !name.ends_with("/{default}") && !name.contains('*'))?;
-    Some(format!(
-        "Other queues of {pattern} {state}, such as {}: {}",
-        plain(other),
-        mtactl(&format!("{command} %"), &[&format!("{pattern}/*")])
-    ))
+    print_result(output, &reply, "Queue mode set.", "set queue --mode=normal")
 }
 
 /// Prints the result. The command fails if it had no effect because another pattern still applies
@@ -265,6 +173,11 @@ pub(crate) fn print_result(
 ) -> CommandStatus {
     output.check_names_if(!reply.changed);
     let answer = render(reply, said, remedy);
+    if !reply.unconfirmed.is_empty() {
+        return Err(
+            output.fail_with(&answer, &format!("{said} Not every node has confirmed this yet."))
+        );
+    }
     if reply.changed || reply.still_held_by.is_empty() {
         return Ok(output.answer(&answer)?);
     }
@@ -299,24 +212,14 @@ pub(crate) async fn schedule(
     options: Schedule,
 ) -> CommandStatus {
     let Schedule { pattern, retry_recipients } = options;
-    let request = ScheduleRequest { pattern: pattern.clone(), retry_recipients, wake_only: false };
+    let request = ScheduleRequest { pattern, retry_recipients, wake_only: false };
     let reply = client.schedule(request).await?.into_inner();
     output.check_names_if(reply.matching == 0);
     let mut answer = scheduled(&reply);
     if reply.scheduled == 0 && reply.matching > 0 && !output.is_pmta() {
         answer.text = nothing_scheduled(retry_recipients).to_owned();
     }
-    output.change(answer, &reply.missing)?;
-    let command = schedule_command(retry_recipients);
-    let others = QueuesRequest::default();
-    suggest_other_vmtas((&mut client, output), &pattern, command, "were not scheduled", others)
-        .await;
-    Ok(())
-}
-
-/// Rebuilds the `schedule` command with its options, for use in a hint about other queues.
-const fn schedule_command(retry_recipients: bool) -> &'static str {
-    if retry_recipients { "schedule --retry-recipients" } else { "schedule" }
+    output.change(answer, &reply.missing)
 }
 
 /// Explains why none of the matching queues was scheduled.
@@ -346,31 +249,6 @@ fn scheduled(reply: &ScheduleReply) -> CommandOutput {
 mod tests {
     use super::*;
     use crate::output::to_text;
-
-    #[test]
-    fn a_bare_domain_does_not_select_all_of_its_queues() {
-        assert_eq!(confirmation("Queue(s) resumed.", "a.com/*"), "Queue(s) resumed.");
-        assert_eq!(
-            confirmation("Queue(s) resumed.", "a.com"),
-            "Queue(s) resumed. A domain alone means its queue a.com/{default}."
-        );
-        let rows = ["a.com/{default}", "a.com/news"].map(String::from);
-        assert_eq!(hint("a.com", "resume queue", "are still paused", &rows[..1]), None);
-        assert_eq!(
-            hint("a.com", "resume queue", "are still paused", &rows).as_deref(),
-            Some(
-                "Other queues of a.com are still paused, such as a.com/news: mtactl resume queue \
-                 'a.com/*'"
-            )
-        );
-    }
-
-    #[test]
-    fn hints_keep_the_options_of_the_command() {
-        let rows = ["a.com/news".to_owned()];
-        let hint = hint("a.com", schedule_command(true), "were not scheduled", &rows).unwrap();
-        assert!(hint.ends_with(": mtactl schedule --retry-recipients 'a.com/*'"), "{hint}");
-    }
 
     #[test]
     fn confirmations_use_powermtas_wording() {

@@ -59,11 +59,16 @@ const fn action(options: &List) -> ListAction {
 
 pub(crate) async fn list(client: Client, output: &Output, options: List) -> CommandStatus {
     let request = ListRequest {
-        max_items: options.maxitems,
+        max_items: options.maxitems.unwrap_or(if action(&options) == ListAction::Show {
+            100
+        } else {
+            0
+        }),
         action: action(&options).into(),
         filter: Some(conditions(options.filter, options.unknown)),
         vmta: String::new(),
         priority: None,
+        is_preview: false,
     };
     let rows = RowPrinter::new(output, options.unknown, options.priority);
     show_or_change(client, request, rows).await
@@ -91,6 +96,7 @@ pub(crate) async fn reroute(client: Client, output: &Output, options: Reroute) -
         filter: Some(conditions(options.filter, false)),
         vmta: options.to,
         priority: None,
+        is_preview: false,
     };
     show_or_change(client, request, RowPrinter::new(output, false, false)).await
 }
@@ -116,6 +122,12 @@ async fn show_or_change(
             }
             Some(Item::Row(row)) => rows.add(row)?,
             Some(Item::Done(done)) if action == ListAction::Show => return rows.end(&done),
+            Some(Item::Done(done)) if done.in_work > 0 && done.missing.is_empty() => {
+                let answer = changed(action, &done);
+                return Err(
+                    output.fail_with(&answer, &format!("{} Repeat the command.", answer.message))
+                );
+            }
             Some(Item::Done(done)) => {
                 return output.change(changed(action, &done), &done.missing);
             }
@@ -350,7 +362,7 @@ fn deleted(done: &DeleteProgress, with_dsn: bool) -> CommandOutput {
 /// mistake it for a real deletion.
 async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -> CommandStatus {
     let (action, pattern, mut others) = (ListAction::Show.into(), filter.queue.clone(), 0);
-    let request = ListRequest { action, filter: Some(filter), ..ListRequest::default() };
+    let request = ListRequest { action, filter: Some(filter), is_preview: true, ..Default::default() };
     let mut items = client.list(request).await?.into_inner();
     let mut queues: HashMap<String, u64> = HashMap::new();
     loop {

@@ -57,6 +57,7 @@ pub(super) async fn export(
 ) -> CommandStatus {
     let Some(path) = file.filter(|file| file != Path::new("-")) else {
         if output.is_machine_readable() {
+            download.filter.since_ms = Some(0);
             return list(download, output, 0).await;
         }
         return write_csv(&mut download, &mut io::stdout(), |_| {}).await.map(drop);
@@ -75,7 +76,7 @@ pub(super) async fn export(
     Ok(output.answer(&CommandOutput { text: String::new(), data, message })?)
 }
 
-/// The size of an export. An address can have two entries.
+/// The size of an export. An address can have several entries.
 #[derive(Default)]
 struct Written {
     addresses: u64,

@@ -1,10 +1,17 @@
 //! The `suppress import` command.
 
+use super::reader::accounting::Judge;
+use crate::client::Connection;
+use convoy_proto::deferrals::deferrals_client::DeferralsClient;
+use convoy_proto::deferrals::{ExplainRepliesRequest, ExplainReplyRequest, ReplyExplanation};
+use convoy_proto::normalize_reply::normalize_whole_reply;
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::runtime::Handle;
 
 use convoy_proto::format::shell_word;
 use convoy_proto::objects::Suppression;
@@ -23,7 +30,7 @@ use crate::output::{CommandOutput, Output};
 use crate::progress::{Progress, TERMINAL_INTERVAL};
 
 pub(super) async fn import(
-    mut upload: Upload,
+    (connection, mut upload): (Connection, Upload),
     output: &Output,
     file: PathBuf,
     template: Suppression,
@@ -32,7 +39,9 @@ pub(super) async fn import(
 ) -> CommandStatus {
     let tenant = template.tenant.clone();
     let (mut notes, result) =
-        match transfer(&mut upload, &file, template, wanted, takes_domains).await {
+        match transfer((judge(connection), &mut upload), &file, template, wanted, takes_domains)
+            .await
+        {
             Ok(notes) => (notes, Ok(())),
             Err(error) => (Notes::default(), Err(error)),
         };
@@ -52,7 +61,7 @@ pub(super) async fn import(
             counted(accepted),
             how_to_undo(&upload.options.import_id, &tenant)
         ),
-        Ok(()) if accepted == 0 && notes.left_out > 0 => format!(
+        Ok(()) if accepted == 0 && notes.left_out > 0 && !notes.is_accounting => format!(
             "Nothing was changed: no address of {} is suppressed. {} If all its contacts have \
              left, add --ignore-status; to choose lines, use --where COLUMN=VALUE.",
             file.display(),
@@ -108,6 +117,12 @@ fn stopped_mail(stops: Stops) -> String {
 }
 
 fn left_out(notes: &Notes) -> String {
+    if notes.is_accounting {
+        return format!(
+            "Left out {} record(s) that are neither hard bounces nor complaints.",
+            notes.left_out
+        );
+    }
     let columns = Vec::from_iter(notes.status_columns.iter().map(|name| format!("{name:?}")));
     let (count, columns) = (notes.left_out, columns.join(" or "));
     format!("Left out {count} line(s) that column {columns} does not mark.")
@@ -159,7 +174,10 @@ fn listed(noted: &Skipped) -> (String, Vec<Value>) {
 /// Stores the entries of a file. A separate thread reads it, so that a slow pipe does not stall the
 /// connection. Nothing is sent before the whole file has been read.
 async fn transfer(
-    upload: &mut Upload,
+    (judge, upload): (
+        impl FnMut(ExplainReplyRequest) -> io::Result<ReplyExplanation> + Send + 'static,
+        &mut Upload,
+    ),
     path: &Path,
     template: Suppression,
     wanted: Wanted,
@@ -170,7 +188,9 @@ async fn transfer(
     let counters = Arc::new(Counters::default());
     let input = Counted { input, counters: Arc::clone(&counters) };
     let ((batches, mut received), (end, ended)) = (mpsc::channel(1), oneshot::channel());
-    std::thread::spawn(move || end.send(read(input, template, wanted, takes_domains, &batches)));
+    std::thread::spawn(move || {
+        end.send(read((input, Box::new(judge)), template, wanted, takes_domains, &batches))
+    });
     let mut progress = Progress::new();
     loop {
         match tokio::time::timeout(TERMINAL_INTERVAL, received.recv()).await {
@@ -182,6 +202,36 @@ async fn transfer(
     }
     upload.finish().await?;
     ended.await.map_err(io::Error::other).flatten().map_err(failed)
+}
+
+/// Asks the node about a reply, from another thread. Replies that differ only in addresses and ids
+/// are judged once for each domain.
+fn judge(
+    connection: Connection,
+) -> impl FnMut(ExplainReplyRequest) -> io::Result<ReplyExplanation> {
+    const MAX_KNOWN: usize = 100_000;
+    let (runtime, mut node, mut known) =
+        (Handle::current(), DeferralsClient::new(connection), HashMap::new());
+    move |request| {
+        let names_sender = !request.sender.is_empty() && request.reply.contains(&request.sender);
+        let case = (
+            normalize_whole_reply(&request.reply, &request.rcpt),
+            request.domain.clone(),
+            names_sender,
+        );
+        if let Some(found) = known.get(&case) {
+            return Ok(ReplyExplanation::clone(found));
+        }
+        let reply = runtime
+            .block_on(node.explain_replies(ExplainRepliesRequest { replies: vec![request] }));
+        let reply = reply.map_err(|status| io::Error::other(Error::from(status).to_string()))?;
+        let found = reply.into_inner().explanations.pop().unwrap_or_default();
+        if known.len() == MAX_KNOWN {
+            known.clear();
+        }
+        known.insert(case, found.clone());
+        Ok(found)
+    }
 }
 
 /// Reads up to `max` addresses for a command that must miss no one, so every line must be readable.
@@ -219,7 +269,7 @@ pub(crate) fn open(path: &Path) -> io::Result<(Box<dyn Read + Send>, u64)> {
 
 /// Reads the whole input, and then sends its entries in sorted batches.
 fn read(
-    input: Counted,
+    (input, judge): (Counted, Judge<'_>),
     template: Suppression,
     wanted: Wanted,
     takes_domains: bool,
@@ -228,7 +278,7 @@ fn read(
     let counters = Arc::clone(&input.counters);
     let (mut reader, mut sorter) =
         (ListReader::new(input, template, wanted)?, Sorter::new(RUN_BYTES));
-    reader.takes_domains = takes_domains;
+    (reader.takes_domains, reader.judge) = (takes_domains, judge);
     while let Some((line, entry)) = reader.next()? {
         sorter.push(line, entry)?;
         counters.entries.fetch_add(1, Ordering::Relaxed);

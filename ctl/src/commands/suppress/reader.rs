@@ -3,10 +3,10 @@
 //! A line that is neither blank, a comment, a title nor the header yields an entry, is left out
 //! because of its status, or is reported.
 
+pub(super) mod accounting;
 mod cause;
 mod cells;
 mod layout;
-mod lines;
 pub(super) mod rows;
 mod ses;
 mod status;
@@ -21,12 +21,14 @@ use convoy_proto::csv_cell;
 use convoy_proto::objects::Suppression;
 use convoy_text::{DecodeError, INVALID};
 
+use self::accounting::{AccountingColumns, Judge};
 use self::cause::CauseColumns;
+use self::cells::quoted;
 use self::layout::{Header, Layout};
-use self::lines::{Lines, quoted};
 use self::rows::{RowFilter, Wanted};
 use super::entry::parse_time;
 use super::transfer::Skipped;
+use crate::csv_file::{self, Rows};
 
 /// The number of characters of a reason or source that are sent. The node keeps fewer.
 const MAX_TEXT_CHARS: usize = 1000;
@@ -35,13 +37,13 @@ const APOSTROPHES: [char; 5] = ['\u{2019}', '\u{2018}', '\u{2bc}', '\u{b4}', '\u
 const YES: [&str; 3] = ["yes", "true", "1"];
 
 enum Input<'a> {
-    Text(Lines<'a>),
+    Text(Rows<'a>),
     Ses(ses::Destinations<'a>),
 }
 
 impl<'a> Input<'a> {
     fn open(input: impl Read + 'a) -> io::Result<(Self, Layout)> {
-        let (mut input, mut start) = (lines::decoded(input)?, Vec::new());
+        let (mut input, mut start) = (csv_file::decoded(input)?, Vec::new());
         (&mut input).take(ses::SAMPLE_BYTES).read_to_end(&mut start)?;
         let is_json = ses::is_json(&start);
         let input = Cursor::new(start).chain(input);
@@ -49,15 +51,22 @@ impl<'a> Input<'a> {
             let layout = Layout::detect(&[ses::HEADER]).map_err(io::Error::other)?;
             return Ok((Self::Ses(ses::Destinations::new(Box::new(input))), layout));
         }
-        let mut lines = Lines::new(input);
-        let layout =
-            Layout::detect(&lines.peek(layout::SAMPLE_LINES)?).map_err(io::Error::other)?;
+        let mut lines = Rows::new(input);
+        let sample =
+            Vec::from_iter(lines.peek()?.take(layout::SAMPLE_LINES).map(convoy_text::visible));
+        let layout = Layout::detect(&Vec::from_iter(sample.iter().map(AsRef::as_ref)))
+            .map_err(io::Error::other)?;
         Ok((Self::Text(lines), layout))
     }
 
     fn record(&mut self, separator: char) -> io::Result<Option<(u64, String)>> {
         match self {
-            Self::Text(lines) => lines.record(separator),
+            Self::Text(lines) => {
+                let row = lines.next(separator, |text| cells::has_bare_address(text, separator))?;
+                Ok(row.map(|it| {
+                    (it.line, convoy_text::visible(it.text).replace("\r\n", " ").replace('\n', " "))
+                }))
+            }
             Self::Ses(destinations) => destinations.record(),
         }
     }
@@ -68,6 +77,10 @@ pub(super) struct ListReader<'a> {
     layout: Layout,
     rows: RowFilter,
     causes: CauseColumns,
+    /// The columns of an accounting file, unless the operator chooses its rows.
+    accounting: Option<AccountingColumns>,
+    /// Asks the node about the replies in such a file.
+    pub(super) judge: Judge<'a>,
     /// Whether what could also be a broken address is read as a whole domain.
     pub(super) takes_domains: bool,
     /// Follows the error for what could be a whole domain.
@@ -105,6 +118,7 @@ pub(super) struct Notes {
     pub(super) left_out: u64,
     pub(super) status_columns: Vec<String>,
     pub(super) stops: Stops,
+    pub(super) is_accounting: bool,
 }
 
 impl<'a> ListReader<'a> {
@@ -116,13 +130,21 @@ impl<'a> ListReader<'a> {
     ) -> io::Result<Self> {
         let (input, layout) = Input::open(input)?;
         let causes = CauseColumns::new(layout.header.as_ref());
-        let rows = RowFilter::new(layout.header.as_ref(), wanted).map_err(io::Error::other)?;
+        let titles = layout.header.as_ref().filter(|_| matches!(wanted, Wanted::Marked(_)));
+        let accounting = titles.and_then(|it| AccountingColumns::new(&it.names, Some(it.address)));
+        let rows = RowFilter::new(
+            layout.header.as_ref(),
+            if accounting.is_some() { Wanted::All } else { wanted },
+        )
+        .map_err(io::Error::other)?;
         let (found, skipped, respelled, domains, stops) = Default::default();
         Ok(Self {
             input,
             layout,
             rows,
             causes,
+            accounting,
+            judge: Box::new(|_| Err(io::Error::other("an accounting file needs a node"))),
             takes_domains: false,
             domain_hint: ": if the whole domain is meant, add --domains",
             unread: None,
@@ -136,7 +158,7 @@ impl<'a> ListReader<'a> {
     }
 
     pub(super) fn into_notes(self) -> Notes {
-        let Self { skipped, respelled, domains, rows, stops, input, .. } = self;
+        let Self { skipped, respelled, domains, rows, stops, input, accounting, .. } = self;
         let lacks_pages = matches!(input, Input::Ses(pages) if pages.lacks_pages());
         Notes {
             skipped,
@@ -145,6 +167,7 @@ impl<'a> ListReader<'a> {
             lacks_pages,
             left_out: rows.left_out,
             status_columns: rows.columns(),
+            is_accounting: accounting.is_some(),
             stops,
         }
     }
@@ -158,7 +181,19 @@ impl<'a> ListReader<'a> {
                 break;
             };
             let cells = cells::split(&record, self.layout.separator);
-            let entries = self.entries(number, &record, &cells);
+            let is_below_header = self.layout.header.as_ref().is_some_and(|it| number > it.line);
+            let entries = match self.accounting.as_mut().filter(|_| is_below_header) {
+                Some(columns) => {
+                    let found = columns.entry(
+                        &cells,
+                        &self.template,
+                        &mut self.judge,
+                        &mut self.rows.left_out,
+                    )?;
+                    found.map(Vec::from_iter).map_err(|why| format!("{why} in {}", quoted(&record)))
+                }
+                None => self.entries(number, &record, &cells),
+            };
             if let (Some(unread), Ok(entries)) = (&mut self.unread, &entries) {
                 let read: HashSet<_> = entries.iter().map(|it| it.address.to_lowercase()).collect();
                 let is_unread = |it: &&str| !read.contains(&it.to_lowercase());

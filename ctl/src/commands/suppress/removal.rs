@@ -46,6 +46,8 @@ impl Removal {
         if (by_receiver || all_lists) && filter.source.is_empty() && filter.import_id.is_empty() {
             filter.source.push_str("bounce");
             notes += " Only bounces were selected; --source selects other entries.";
+        } else if filter.source.is_empty() && filter.import_id.is_empty() {
+            notes += " Unsubscribes, complaints and imports stay, unless --source names them.";
         }
         if by_receiver && !all_lists && tenant.is_empty() {
             notes += " For the tenants' lists too, add --all-lists.";

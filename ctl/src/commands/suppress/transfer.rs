@@ -183,7 +183,7 @@ async fn call(
 
 /// A reader of one list, page by page.
 pub(crate) struct Download {
-    clients: (Client, EntriesClient),
+    client: EntriesClient,
     pub(super) tenant: String,
     /// The entries that [`Self::next_selected`] returns.
     pub(super) filter: EntryFilter,
@@ -196,8 +196,8 @@ pub(crate) struct Download {
 impl Download {
     /// Starts reading a list after the given address.
     pub(crate) fn new(connection: Connection, tenant: String, after: String) -> Self {
-        let (clients, filter) = (clients(connection), EntryFilter::default());
-        Self { clients, tenant, filter, token: Some(String::new()), after }
+        let (client, filter) = (clients(connection).1, EntryFilter::default());
+        Self { client, tenant, filter, token: Some(String::new()), after }
     }
 
     /// The address after which the list continues; `None` if all of it has been read.
@@ -205,15 +205,15 @@ impl Download {
         self.token.is_some().then(|| self.after.clone())
     }
 
-    /// Up to `page_size` further entries; `None` after the last page.
+    /// Up to `page_size` further entries, including covered ones; `None` after the last page.
     pub(crate) async fn next(
         &mut self,
         page_size: u32,
     ) -> Result<Option<Vec<Suppression>>, Status> {
-        let Some(request) = self.request(page_size) else { return Ok(None) };
-        let page = self.clients.0.list(request).await?.into_inner();
-        self.advance(page.next_page_token, page.entries.last());
-        Ok(Some(page.entries))
+        // Any condition selects the covered entries too.
+        self.filter.since_ms.get_or_insert(0);
+        let page = self.next_selected(page_size).await?;
+        Ok(page.map(|entries| entries.into_iter().filter_map(|it| it.entry).collect()))
     }
 
     /// Like [`Self::next`], for the entries that match the filter, with their imports.
@@ -223,7 +223,7 @@ impl Download {
     ) -> Result<Option<Vec<SelectedEntry>>, Status> {
         let Some(list) = self.request(page_size) else { return Ok(None) };
         let request = SelectEntriesRequest { list: Some(list), filter: Some(self.filter.clone()) };
-        let page = self.clients.1.select(request).await?.into_inner();
+        let page = self.client.select(request).await?.into_inner();
         self.advance(page.next_page_token, page.entries.last().and_then(|it| it.entry.as_ref()));
         Ok(Some(page.entries))
     }

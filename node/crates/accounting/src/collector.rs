@@ -8,6 +8,7 @@
 mod decode;
 mod event_stream;
 pub(crate) mod layout;
+mod pipe_queues;
 pub(crate) mod state_machine;
 pub(crate) mod status;
 pub(crate) mod step_down;

@@ -59,6 +59,7 @@ use self::files::scrub::{Scrub, Verifier};
 use self::files::search::{self, Series};
 pub use self::files::search::{FoundRow, SearchResult};
 use self::model::AccountingDirs;
+use self::pipe::Pipes;
 pub use self::service::{AccountingCollectorServer, CollectorService, FileService};
 pub use self::streamer::{Connect, Lag, NoCollector};
 use self::streamer::{Progress, Streamer};
@@ -88,7 +89,7 @@ impl AccountingSetup {
     #[must_use]
     pub fn new(base: PathBuf, state: PathBuf) -> Self {
         let integrity = Integrity::new(base.clone(), DamageLog::default(), false);
-        let shared = SharedState::new(rand::random(), integrity);
+        let shared = SharedState::new(layout::max_backlog_bytes(&state), integrity);
         Self { dirs: AccountingDirs { base, checkpoint: state }, shared }
     }
 
@@ -98,7 +99,7 @@ impl AccountingSetup {
     #[must_use]
     pub fn reporting_to(self, damage: DamageLog, is_member: bool) -> Self {
         let integrity = Integrity::new(self.dirs.base.clone(), damage, is_member);
-        Self { shared: SharedState::new(self.shared.proposer, integrity), ..self }
+        Self { shared: SharedState::new(self.shared.pipe_max_bytes, integrity), ..self }
     }
 
     /// Reports stalled tasks and the lag to `health`. Call this before [`Accounting::start`].
@@ -122,6 +123,7 @@ pub struct Accounting {
     progress: Arc<Mutex<Progress>>,
     service: CollectorService,
     webhooks: Arc<Webhooks>,
+    pipes: Arc<Pipes>,
     /// Base directory for relative paths of accounting files.
     base: PathBuf,
     /// Allows only one search at a time.
@@ -175,7 +177,8 @@ impl Accounting {
         connect: Arc<dyn Connect>,
         web: Arc<dyn WebhookClient>,
     ) -> Self {
-        let layouts = layout_source(config);
+        let store = Arc::clone(&propose);
+        let layouts = layout_source(config, move || store.webhooks_wait_since());
         Self::start_with(setup, outbox, propose, layouts, connect, web)
     }
 
@@ -192,7 +195,9 @@ impl Accounting {
         let (stopping, stopped) = watch::channel(false);
         let (requests, request_receiver) = mpsc::channel(MAX_PENDING_REQUESTS);
         let webhooks = Arc::new(Webhooks::new(Arc::clone(&shared), requests.clone(), web));
+        let pipes = Arc::new(Pipes::new(Arc::clone(&shared), Arc::clone(&propose)));
         let collector = Collector {
+            pipes: Arc::clone(&pipes),
             shared: Arc::clone(&shared),
             propose: Arc::clone(&propose),
             layouts,
@@ -225,6 +230,7 @@ impl Accounting {
             progress,
             service,
             webhooks,
+            pipes,
             base,
             searching,
             stopping,
@@ -355,10 +361,10 @@ impl Accounting {
         self.shared.error()
     }
 
-    /// The pipes that this node feeds, or for which it has lost rows. `node` is not set.
+    /// The pipes, if this node is the collector. `node` is not set.
     #[must_use]
     pub fn pipes(&self) -> Vec<convoy_proto::admin::AcctPipe> {
-        self.shared.pipes.status()
+        self.pipes.status()
     }
 
     /// Searches this node's accounting files for rows about a message. The bytes read and the rows
@@ -426,30 +432,33 @@ pub async fn remote_write_error(channel: Channel) -> Result<Option<String>, Stri
     let mut client = AccountingCollectorClient::new(channel);
     match client.hindrance(wire::HindranceRequest {}).await {
         Ok(reply) => Ok(Some(reply.into_inner().reason).filter(|reason| !reason.is_empty())),
-        // The node runs an older version without this RPC.
-        Err(status) if status.code() == Code::Unimplemented => Ok(None),
         Err(status) => Err(status.message().to_owned()),
     }
 }
 
 /// Returns a layout source that rebuilds the layout of the accounting files only when the
-/// configuration has changed.
-fn layout_source(config: Arc<ArcSwap<Config>>) -> LayoutSource {
-    let known = Mutex::new(None::<(Arc<Config>, Arc<wire::Layout>)>);
+/// configuration or the need of webhooks has changed.
+fn layout_source(
+    config: Arc<ArcSwap<Config>>,
+    waits_since: impl Fn() -> Option<Timestamp> + Send + Sync + 'static,
+) -> LayoutSource {
+    let known = Mutex::new(None::<(Arc<Config>, Duration, Arc<wire::Layout>)>);
     Arc::new(move || {
         let config = config.load_full();
+        let needed = layout::needed_history(waits_since(), Timestamp::now());
         let mut known = known.lock();
-        if let Some((known_config, layout)) = &*known
+        if let Some((known_config, known_need, layout)) = &*known
             && Arc::ptr_eq(known_config, &config)
+            && *known_need == needed
         {
             return Arc::clone(layout);
         }
         let mut layout = layout::describe(&config.acct_files);
         layout.event_stream = config.event_stream.as_ref().map(layout::describe_event_stream);
-        layout.history =
-            config.history.as_ref().map(|it| layout::describe_history(it, &config.server.spool));
+        let history = |it| layout::describe_history(it, &config.server.spool, needed);
+        layout.history = config.history.as_ref().map(history);
         layout.outcome_days = config.report_days;
-        Arc::clone(&known.insert((config, Arc::new(layout))).1)
+        Arc::clone(&known.insert((config, needed, Arc::new(layout))).2)
     })
 }
 

@@ -1,5 +1,6 @@
 mod cluster;
 mod integrity;
+mod pipes;
 mod webhooks;
 
 use std::collections::BTreeMap;
@@ -120,6 +121,11 @@ impl Group {
 }
 
 impl Propose for Group {
+    fn pipe_chunks(&self, id: u64, after: (u64, u32)) -> BoxFuture<'_, Vec<wire::PipeChunk>> {
+        std::future::ready(convoy_state::pipes::read(&self.replica.lock().1, id, after).unwrap())
+            .boxed()
+    }
+
     fn leads(&self, _: GroupId) -> Option<u64> {
         self.leads.load(Ordering::SeqCst).then_some(1)
     }
@@ -409,7 +415,7 @@ fn reload_rebuilds_the_layout() {
     };
     let config = |fields: &str| Arc::new(Config::from_text(&text(fields)).unwrap());
     let current = Arc::new(ArcSwap::new(config("delivery timeLogged,orig,rcpt,header_X-A")));
-    let layouts = layout_source(Arc::clone(&current));
+    let layouts = layout_source(Arc::clone(&current), || None);
     let names = |layout: &wire::Layout| layout.files[0].records[0].names.join(",");
 
     let first = layouts();
@@ -483,4 +489,17 @@ async fn rows_are_written_exactly_once_across_restarts() {
         (0..4).flat_map(|run| (0..40).map(move |n| format!("{run}.{n}"))).collect();
     expected.sort();
     assert_eq!(rows, expected);
+}
+
+#[test]
+fn the_default_age_of_the_history_yields_to_events_that_wait_for_a_webhook() {
+    const DAY: Duration = Duration::from_hours(24);
+    for (text, waited_days, kept_days) in
+        [("", None, 7), ("", Some(3), 7), ("", Some(30), 32), ("history-max-age 7d", Some(30), 7)]
+    {
+        let config = Arc::new(ArcSwap::from_pointee(Config::from_text(text).unwrap()));
+        let since = waited_days.map(|days| Timestamp::now() - DAY * days);
+        let kept_ms = layout_source(config, move || since)().history.as_ref().unwrap().max_age_ms;
+        assert_eq!(Duration::from_millis(kept_ms), DAY * kept_days, "{text} {waited_days:?}");
+    }
 }

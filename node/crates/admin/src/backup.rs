@@ -7,6 +7,7 @@ mod dkim_keys;
 mod file;
 mod history;
 mod kind;
+mod later_changes;
 mod mail;
 mod objects;
 pub(crate) mod outcomes;

@@ -31,6 +31,7 @@ mod dkim_key_state;
 mod erasure;
 mod external;
 mod http;
+pub mod incomplete;
 mod lookups;
 pub mod node;
 pub mod notifications;

@@ -25,7 +25,7 @@ use convoy_proto::webhooks::{
     CreateWebhookRequest, RetryWebhookReply, StoredWebhook, TestWebhookReply, UpdateWebhookRequest,
     Webhook, WebhookPage, WebhookReply, WebhookRequest, WebhookStatus,
 };
-use convoy_state::meta::webhooks::{key_of, value};
+use convoy_state::meta::webhooks::{key_of, value, waits_since};
 use tonic::{Request, Response, Status};
 
 use self::sender::Sender;
@@ -45,11 +45,7 @@ pub(crate) fn posted_here(ports: &Ports) -> Vec<Arc<StoredWebhook>> {
 
 /// The age of the oldest event that is skipped or in the backlog, or 0.
 pub(crate) fn oldest_age_s(status: &WebhookStatus, now: Timestamp) -> u64 {
-    match (status.skipped_events.first(), status.waiting) {
-        (Some(skipped), _) => now.since(Timestamp(skipped.at)).as_secs(),
-        (None, 0) => 0,
-        (None, _) => now.since(Timestamp(status.waiting_since)).as_secs(),
-    }
+    waits_since(status).map_or(0, |since| now.since(since).as_secs())
 }
 
 /// The `Webhooks` service of a node.

@@ -36,6 +36,7 @@
 //! keeps its connections open beyond its lease, and closes them only when it resumes.
 
 pub mod coordinator;
+mod debts;
 pub mod driver;
 mod entry;
 pub mod lessee;

@@ -266,7 +266,8 @@ impl TestCluster {
         }
         let queue = Queue::open(self.options(node, peers.clone())).await.unwrap();
         let (meta, work) = (queue.clone(), queue.clone());
-        let limits = LeaseDriverDeps { meta, work, peers, partitions: self.partitions };
+        let limits =
+            LeaseDriverDeps { meta, work, peers, partitions: self.partitions, debt_file: None };
         let limits = Driver::new(limits);
         let limiting = tokio::spawn(Arc::clone(&limits).run());
         let (calls, stuck) = (Arc::clone(&self.calls), Arc::clone(&self.stuck));

@@ -45,7 +45,6 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::fair_share::{GRACE, Party};
-use convoy_base::serial::Mutex;
 use convoy_config::settings::{AddDate, Config, InboundChecks, SourceSettings};
 use convoy_smtp::server::Tls;
 use convoy_tls::connector::verify::Verdict;
@@ -103,9 +102,6 @@ struct ApiConnection {
     listener: Arc<ArcSwap<ListenerState>>,
     slot: Arc<ConnectionSlot>,
     tls: Tls,
-    /// The most recently stored message. It is kept here until the client is known to have received
-    /// the response.
-    last: Mutex<Option<UnconfirmedGuard>>,
 }
 
 /// A drop guard for a stored message whose response may not have reached the client. Unless it is
@@ -146,8 +142,7 @@ pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnect
         let Some((stream, tls)) = accepted else { return };
         slot.expect_input();
         let (local, listener) = (ends.local.ip().to_canonical(), current_listener);
-        let last = Mutex::default();
-        let caller = ApiConnection { shared, number, peer, local, listener, slot, tls, last };
+        let caller = ApiConnection { shared, number, peer, local, listener, slot, tls };
         serve_requests(stream, Arc::new(caller), &mut address).await;
     });
     tokio::select! {
@@ -254,11 +249,6 @@ async fn serve_requests(
 
 impl ApiConnection {
     async fn handle(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        // A new request shows that the client received the previous response.
-        let last = self.last.lock().take();
-        if let Some(last) = last {
-            last.confirm();
-        }
         let client = self.client_of(request.headers());
         if crate::unsubscribe::is_request(&request) {
             self.slot.assign(Party::address(client));

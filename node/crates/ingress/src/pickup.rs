@@ -10,6 +10,7 @@ pub(crate) mod bsmtp;
 mod disk;
 pub(crate) mod envelope_lines;
 pub(crate) mod lines;
+mod open_files;
 mod parse_error;
 pub(crate) mod parser;
 mod watch;
@@ -250,6 +251,7 @@ fn scan_blocking(
         disk::prepare(pickup)?;
     }
     let names = disk::names(&pickup.directory)?;
+    watch.open.update(&pickup.directory);
     Ok(watch.scan(now, names, |name| disk::stamp(&pickup.directory.join(name))))
 }
 

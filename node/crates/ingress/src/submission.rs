@@ -256,14 +256,16 @@ impl Reception<'_> {
         if hops::count(headers) > u64::from(settings.max_message_hops) {
             return Err(Reply::new(554, 4, 6, "too many hops, mail loop suspected"));
         }
-        let MsysApi { transactional, campaign_id, annotation, times, has_unreadable_time, .. } =
+        let MsysApi { transactional, campaign_id, annotation, times, pool, refusal, .. } =
             self.msys_api(incoming, headers);
-        if has_unreadable_time {
-            let text = "X-MSYS-API: a time must be in the options of a valid JSON object";
-            return Err(Reply::new(554, 6, 0, text));
+        let is_barred = pool.is_some() && !settings.process_x_virtual_mta;
+        if let Some(why) = refusal
+            .or_else(|| is_barred.then(|| "ip_pool needs process-x-virtual-mta yes".to_owned()))
+        {
+            return Err(Reply::new(554, 6, 0, format!("X-MSYS-API: {why}")));
         }
         let transactional = transactional.unwrap_or(self.transactional);
-        let header = headers.get("x-virtual-mta");
+        let header = headers.get("x-virtual-mta").or(pool);
         let selection = match &choices.vmta {
             Some(name) => vmta::named(self.config, settings, name)?,
             None => {
@@ -353,6 +355,8 @@ impl Reception<'_> {
         let mut kept = self.rewrite_from(settings, headers.without(&dropped));
         if let Some(findings) = self.findings {
             kept = auth_results::strip_forged(kept, &findings.own_names);
+        } else if !self.is_trusted(incoming) {
+            kept = auth_results::strip_forged(kept, std::slice::from_ref(host));
         }
         section.extend_from_slice(&kept);
         // The header has been repaired, so it is incomplete only if the message has no fields. A

@@ -38,6 +38,7 @@ pub mod model;
 pub mod outcomes;
 pub mod partition;
 mod person;
+pub mod pipes;
 pub mod planned;
 pub mod preview;
 pub mod privacy;

@@ -192,6 +192,8 @@ fn webhook(config: &Config, path: &str, posts: WebhookStats) -> Option<proto::Ac
     Some(proto::AcctWebhook {
         url: webhooks::find(config, path)?.endpoint.url.to_string(),
         waiting: posts.waiting,
+        backlog: Some(posts.backlog),
+        last_loss_ms: posts.dropped_at.map_or(0, Timestamp::as_millis),
         posted: posts.posted,
         posted_ms: posts.posted_at.map_or(0, Timestamp::as_millis),
         failing_ms: failing_at.as_millis(),

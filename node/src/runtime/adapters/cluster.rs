@@ -130,7 +130,9 @@ impl ClusterPort for ClusterAdapter {
             };
             // Each transfer may wait for a slow server.
             let results = join_all(self.groups().into_iter().filter_map(transfer)).await;
-            Ok(results.iter().flatten().count() as u64)
+            let count = results.len() as u64;
+            let failure = results.into_iter().find_map(Result::err);
+            failure.map_or(Ok(count), |error| Err(Refusal::Unavailable(error.to_string())))
         }
         .boxed()
     }

@@ -124,7 +124,7 @@ impl Components {
         let accounting = start_accounting(&accounting_setup, &queue, &config, &resolvers.default);
         drop(inside);
         configure_queue(&queue, &config, &resolvers);
-        let (limits, limiting) = start_limits(&queue, &peers, &runtime);
+        let (limits, limiting) = start_limits(&queue, &peers, &started_with.server.spool, &runtime);
         let InDoubtTracking { journal, peer_transactions, tasks: mut until_drained } =
             start_in_doubt_tracking(&started_with.server.spool, &queue, &runtime).await?;
         until_drained.extend(tasks);
@@ -291,6 +291,7 @@ fn start_accounting(
 fn start_limits(
     queue: &Arc<Queue>,
     peers: &Arc<dyn Peers>,
+    spool: &std::path::Path,
     runtime: &Handle,
 ) -> (Arc<limits::Driver>, JoinHandle<()>) {
     let limits = limits::Driver::new(limits::LeaseDriverDeps {
@@ -298,6 +299,7 @@ fn start_limits(
         work: queue.clone(),
         peers: Arc::clone(peers),
         partitions: partitions::count(queue),
+        debt_file: Some(spool.join("rate-debts")),
     });
     let (health, running) = (queue.health(), Arc::clone(&limits).run());
     let task = runtime.spawn(health.watchdog().watch("limits task", Affects::Partitions, running));

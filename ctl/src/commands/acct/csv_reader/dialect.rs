@@ -1,60 +1,34 @@
 //! CSV dialect detection: finds the separator of an accounting file, which may
 //! have been saved again by a spreadsheet or an editor.
 
-use std::io::{Cursor, Read};
+use std::io;
 
 use csv::ByteRecord;
-use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use super::column::NAMES;
+use crate::csv_file::{Rows, SEPARATORS, split};
 
-/// The header line must be within this many bytes of the start of the file.
-const PROBE_BYTES: u64 = 64 << 10;
-const SEPARATORS: [u8; 4] = *b",;\t|";
-const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
-const ZIP_MAGIC: &[u8] = b"PK\x03\x04";
+/// The header must be among this many lines at the start of the file.
+const PROBE_LINES: usize = 200;
 
 pub(super) const NO_HEADER: &str =
     "not an accounting file: it does not begin with a header line that has the column `type`";
 
-/// Returns a reader for the records of `input`. UTF-16 is converted to UTF-8.
-pub(super) fn reader(input: impl Read) -> Result<csv::Reader<impl Read>, String> {
-    let mut decoded = decoded(input)?;
-    let start = probe(&mut decoded)?;
-    let separator = SEPARATORS.into_iter().find(|separator| has_header(&start, *separator));
-    Ok(builder(separator.unwrap_or(b',')).from_reader(Cursor::new(start).chain(decoded)))
+/// The separator with which one of the first lines is a header.
+pub(super) fn separator(rows: &mut Rows<'_>) -> io::Result<char> {
+    let (lines, mut cells) = (rows.peek()?.take(PROBE_LINES), ByteRecord::new());
+    let has_header = |separator: &char| {
+        lines.clone().any(|line| split(line, *separator, &mut cells) && is_header(&cells))
+    };
+    Ok(SEPARATORS.into_iter().find(has_header).unwrap_or(','))
 }
 
-/// Removes a byte order mark, and converts UTF-16 to UTF-8 if the mark says so.
-pub(crate) fn decoded(mut input: impl Read) -> Result<impl Read, String> {
-    let start = probe(&mut input)?;
-    if start.starts_with(GZIP_MAGIC) {
-        return Err("the file is compressed: pipe it through zcat and name the file -".into());
-    } else if start.starts_with(ZIP_MAGIC) {
-        return Err("this is a workbook or a ZIP archive: save it as CSV".into());
-    }
-    convoy_text::check_start(&start).map_err(|error| error.to_string())?;
-    Ok(DecodeReaderBytesBuilder::new()
-        .utf8_passthru(true)
-        .strip_bom(true)
-        .build(Cursor::new(start).chain(input)))
-}
-
-fn probe(input: &mut impl Read) -> Result<Vec<u8>, String> {
-    let mut start = Vec::new();
-    input.take(PROBE_BYTES).read_to_end(&mut start).map_err(|error| error.to_string())?;
-    Ok(start)
-}
-
-fn builder(separator: u8) -> csv::ReaderBuilder {
-    let mut builder = csv::ReaderBuilder::new();
-    builder.has_headers(false).flexible(true).delimiter(separator);
-    builder
-}
-
-fn has_header(start: &[u8], separator: u8) -> bool {
-    let records = builder(separator).from_reader(start).into_byte_records();
-    records.flatten().any(|record| is_header(&record))
+/// Whether a line begins with a record type, and so cannot continue the row before it.
+pub(super) fn is_row(line: &str, separator: char) -> bool {
+    let first = line.trim_start_matches(separator).split_once(separator).map(|it| trim(it.0));
+    first.is_some_and(|it| {
+        ["d", "b", "t", "tq", "r", "rb", "rs", "f", "type"].contains(&&*it.to_lowercase())
+    })
 }
 
 /// Whether a record is a header line: `type` is its first cell, or it has `type` and another known

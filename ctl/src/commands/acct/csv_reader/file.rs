@@ -10,6 +10,7 @@ use super::dates::{self, Reading};
 use super::dialect;
 use super::row::{Header, Row, matches_filter};
 use crate::commands::acct::options::{DateOrder, RowFilter};
+use crate::csv_file::{self, RowText, Rows};
 use crate::error::Error;
 
 /// Maximum size of the rows that wait for a date which shows the order of day and month.
@@ -34,7 +35,7 @@ pub(super) struct FileReader<'a> {
     /// Whether the result depends on the dates of the rows.
     needs_dates: bool,
     take: &'a mut dyn FnMut(&Row<'_>) -> Result<bool, Error>,
-    /// Called with the line number of each row whose number of values differs from the header's.
+    /// Called with the line number of each row that has an open quote or the wrong number of values.
     damaged: &'a mut dyn FnMut(u64),
     order: Option<DateOrder>,
     /// The rows since the first ambiguous date, with their line numbers.
@@ -62,23 +63,16 @@ impl<'a> FileReader<'a> {
 
     /// Reads the file. Concatenated files have several header lines.
     pub(super) fn read(mut self, input: impl Read) -> Result<(), ReadError> {
-        let mut rows = dialect::reader(input).map_err(ReadError::File)?;
-        let mut values = ByteRecord::new();
-        let mut header: Option<Header> = None;
-        // The last row of a file that is still being written may be incomplete. A malformed row
-        // therefore counts as damaged only if another row follows it.
-        let mut malformed_line: Option<u64> = None;
-        let (mut line_offset, mut has_title) = (None, false);
-        while rows.read_byte_record(&mut values).map_err(|e| ReadError::File(e.to_string()))? {
-            // With CRLF line ends, the reader counts the LF as part of the next row, so its line
-            // numbers lag by one.
-            let offset = *line_offset.get_or_insert_with(|| u64::from(rows.position().line() == 1));
-            let line = values.position().map_or(0, |at| at.line() + offset);
+        let unreadable = |error: std::io::Error| ReadError::File(error.to_string());
+        let mut rows = Rows::new(csv_file::decoded(input).map_err(unreadable)?);
+        let separator = dialect::separator(&mut rows).map_err(unreadable)?;
+        let (mut values, mut header, mut has_title) = (ByteRecord::new(), None::<Header>, false);
+        while let Some(RowText { line, text, is_finished }) =
+            rows.next(separator, |it| dialect::is_row(it, separator)).map_err(unreadable)?
+        {
+            let is_whole = csv_file::split(text, separator, &mut values);
             if values.iter().all(|cell| dialect::filled([cell]) == 0) {
                 continue;
-            }
-            if let Some(line) = malformed_line.take() {
-                (self.damaged)(line);
             }
             match &header {
                 _ if dialect::is_header(&values) => {
@@ -87,8 +81,12 @@ impl<'a> FileReader<'a> {
                 }
                 None if dialect::filled(&values) <= MAX_TITLE_CELLS => has_title = true,
                 None => return Err(ReadError::File(dialect::NO_HEADER.to_owned())),
-                Some(header) if header.fit(&mut values) => self.add(header, line, &values)?,
-                Some(_) => malformed_line = Some(line),
+                Some(header) if is_whole && header.fit(&mut values) => {
+                    self.add(header, line, &values)?
+                }
+                Some(_) if is_finished => (self.damaged)(line),
+                // The last row of a file that is still being written may be incomplete.
+                Some(_) => {}
             }
         }
         match header {

@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 use convoy_proto::csv_cell;
 use convoy_proto::idn::matches_address;
 use convoy_proto::wildcard::matches;
+use convoy_text::INVALID;
 use csv::ByteRecord;
 
 use super::column::{Column, NAMES};
@@ -44,6 +45,12 @@ impl Header {
     }
 }
 
+/// A cell for output, with the replacement character for invalid bytes.
+pub(crate) fn text(cell: &[u8]) -> Cow<'_, str> {
+    let text = String::from_utf8_lossy(cell);
+    if text.contains(INVALID) { text.replace(INVALID, "\u{fffd}").into() } else { text }
+}
+
 /// One row with the header of its file.
 pub(crate) struct Row<'a> {
     header: &'a Header,
@@ -74,16 +81,15 @@ impl<'a> Row<'a> {
 
     fn value(&self, column: Column) -> Cow<'_, str> {
         let place = self.header.positions[column as usize];
-        match String::from_utf8_lossy(
-            place.and_then(|place| self.values.get(place)).unwrap_or_default(),
-        ) {
-            Cow::Borrowed(cell) => csv_cell::unescape(dialect::trim(cell)).into(),
-            Cow::Owned(cell) => {
-                // A server's reply can have any bytes.
-                self.has_invalid.update(|has| has || column != Column::Answer);
-                csv_cell::unescape(dialect::trim(&cell)).to_owned().into()
-            }
+        let cell =
+            str::from_utf8(place.and_then(|place| self.values.get(place)).unwrap_or_default());
+        let cell = csv_cell::unescape(dialect::trim(cell.unwrap_or_default()));
+        if cell.is_ascii() || !cell.contains(INVALID) {
+            return cell.into();
         }
+        // A server's reply can have any bytes.
+        self.has_invalid.update(|has| has || column != Column::Answer);
+        text(cell.as_bytes())
     }
 
     /// `timeLogged`, converted to a format that Convoy writes where that is possible.

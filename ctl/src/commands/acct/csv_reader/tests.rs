@@ -199,3 +199,33 @@ fn dates_that_cannot_be_interpreted_are_errors_that_name_the_cause() {
     assert_eq!(read(DateOrder::Mdy), ["d 2026-03-05 b"]);
     assert_eq!(read(DateOrder::Dmy), ["d 2026-04-03 a", "d 2026-05-03 b"]);
 }
+
+#[test]
+fn a_row_that_is_cut_anywhere_hides_no_other_row() {
+    let row = |n: usize, reply: &str| format!("b,a{n}@x,{reply},v1\n");
+    let replies = ["plain", "\"550 no, \"\"never\"\"\"", "\"two\nlines\"", "\"\"", "\",\"", "5\""];
+    for (cut, next) in replies.iter().flat_map(|cut| replies.map(|next| (row(0, cut), next))) {
+        for end in 1..cut.len() - "v1\n".len() {
+            let good: String = (1..=60).map(|n| row(n, next)).collect();
+            let file = format!("type,rcpt,dsnDiag,vmta\n{}\n{good}", &cut[..end]);
+            let (mut rows, mut damaged) = (0, 0);
+            let mut take = |row: &Row<'_>| {
+                rows += usize::from(row.get(Column::Rcpt) != "a0@x");
+                Ok(true)
+            };
+            let (all, mut note) = (RowFilter::default(), |_| damaged += 1);
+            assert!(
+                FileReader::new(&all, false, &mut take, &mut note).read(file.as_bytes()).is_ok()
+            );
+            assert!(rows == 60 && damaged > 0, "{rows} rows after {:?}, with {next}", &cut[..end]);
+        }
+    }
+}
+
+#[test]
+fn a_row_has_a_size_limit() {
+    let file = b"type,rcpt\nd,\"".chain(io::repeat(b'x'));
+    let read =
+        FileReader::new(&RowFilter::default(), false, &mut |_| Ok(true), &mut |_| {}).read(file);
+    assert!(matches!(read, Err(ReadError::File(why)) if why == "line 2 is longer than 1 MiB"));
+}

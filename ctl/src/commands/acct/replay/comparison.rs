@@ -16,7 +16,7 @@ const MAX_REPLIES: usize = 50_000;
 /// The most differences. Further categories of the files are combined.
 const MAX_DIFFERENCES: usize = 1_000;
 /// The categories for which applications remove an address from their lists.
-const HARD_CATEGORIES: [&str; 3] = ["bad-mailbox", "inactive-mailbox", "bad-domain"];
+pub(crate) const HARD_CATEGORIES: [&str; 3] = ["bad-mailbox", "inactive-mailbox", "bad-domain"];
 const CANNOT_KNOW: [&str; 5] = [
     "The stage. Each reply is judged as one to RCPT in a first attempt over TLS, and that of a tq \
      record as a greeting. At another stage, fewer replies suppress an address.",
@@ -30,7 +30,7 @@ const CANNOT_KNOW: [&str; 5] = [
 
 /// What a row records. The last reply of an expired recipient was a deferral.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Logged {
+pub(crate) enum Logged {
     Bounced,
     Deferred,
     Expired,
@@ -38,7 +38,7 @@ pub(super) enum Logged {
 }
 
 impl Logged {
-    pub(super) fn of(kind: &str, status: &str, reply: &str) -> Self {
+    pub(crate) fn of(kind: &str, status: &str, reply: &str) -> Self {
         let status = if status.is_empty() { reply } else { status };
         match kind {
             "tq" => Self::QueueDeferred,

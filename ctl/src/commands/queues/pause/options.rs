@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use crate::commands::queues::options::{Mode, QUEUE_PATTERN_HELP};
+use crate::commands::queues::options::{Mode, QUEUES_HELP};
 use crate::commands::queues::recipients::options::Filter;
 use crate::commands::queues::{shaping, warm_up};
 use crate::format::parse_duration;
@@ -58,7 +58,7 @@ pub(crate) enum Pause {
     /// Pause delivery for queues
     #[command(after_help = PAUSE_EXAMPLES)]
     Queue {
-        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUES_HELP)]
         pattern: String,
         #[command(flatten)]
         note: PauseOptions,
@@ -115,7 +115,7 @@ pub(crate) enum Resume {
     /// Resume delivery for paused queues
     #[command(after_help = RESUME_EXAMPLES)]
     Queue {
-        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUES_HELP)]
         pattern: String,
     },
     /// Resume delivery for paused jobs
@@ -157,7 +157,7 @@ pub(crate) enum Set {
         /// New mode
         #[arg(long)]
         mode: Mode,
-        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUES_HELP)]
         pattern: String,
     },
     /// Change the priority of queued recipients within their queues
@@ -184,7 +184,7 @@ pub(crate) enum Set {
 /// Options of `schedule`.
 #[derive(Args, Debug)]
 pub(crate) struct Schedule {
-    #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
+    #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUES_HELP)]
     pub(crate) pattern: String,
     /// Also retry recipients that were deferred individually, for example for a full mailbox
     #[arg(long)]

@@ -15,7 +15,7 @@ pub(crate) const LIST_EXAMPLES: &str = "Examples:
   mtactl list --unknown
 
 With --hold, --release or --retry-now, the matching recipients are changed instead of listed.
---maxitems also limits how many are changed.";
+All of them are changed, unless you give --maxitems.";
 
 pub(crate) const DELETE_EXAMPLES: &str = "Examples:
   mtactl delete --queue yahoo.com/customer1
@@ -44,13 +44,13 @@ uses the old virtual MTA: set reroute-to-virtual-mta in its <domain> to move tha
 /// Options that select queued recipients.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Filter {
-    #[arg(long, value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
+    #[arg(long, value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) queue: Option<String>,
     /// Only this sender; '<>' for the null sender
-    #[arg(long = "sender", alias = "orig", value_name = "ADDRESS")]
+    #[arg(long = "sender", alias = "orig", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) orig: Option<String>,
     /// Only this recipient
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) rcpt: Option<String>,
     /// Only this tenant
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
@@ -59,10 +59,10 @@ pub(crate) struct Filter {
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) user: Option<String>,
     /// Only this job
-    #[arg(long = "job", aliases = ["jobid", "jobId"], value_name = "ID")]
+    #[arg(long = "job", aliases = ["jobid", "jobId"], value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) jobid: Option<String>,
     /// Only this envelope id (the ENVID that the sender gave)
-    #[arg(long, alias = "envId", value_name = "ID")]
+    #[arg(long, alias = "envId", value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) envid: Option<String>,
     /// Only mail queued for at least this long, or since before a local date: 30m, 4d, 2026-01-31
     #[arg(long, value_name = "TIME", value_parser = moment::age)]
@@ -81,9 +81,9 @@ pub(crate) struct List {
     /// Add a column with each recipient's priority
     #[arg(long)]
     pub(crate) priority: bool,
-    /// Maximum number of recipients to list or change; 0 means all
-    #[arg(long, value_name = "N", default_value_t = 100)]
-    pub(crate) maxitems: u64,
+    /// Maximum number of recipients; 0 means all [default: 100 to list, all to change]
+    #[arg(long, value_name = "N")]
+    pub(crate) maxitems: Option<u64>,
     /// Hold the recipients until they are released
     #[arg(long, group = "action")]
     pub(crate) hold: bool,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Subcommand;
 
 use crate::commands::queues::diversions::DiversionName;
-use crate::commands::queues::options::QUEUE_PATTERN_HELP;
+use crate::commands::queues::options::QUEUES_HELP;
 use crate::format::parse_duration;
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -39,7 +39,7 @@ pub(crate) enum Disable {
         reenable_after: Option<Duration>,
         /// Source address
         ip: IpAddr,
-        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUES_HELP)]
         pattern: String,
     },
     /// Stop a pool from diverting a domain's mail away from its blocked members
@@ -55,7 +55,7 @@ pub(crate) enum Enable {
     Source {
         /// Source address
         ip: IpAddr,
-        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUES_HELP)]
         pattern: String,
     },
     /// Restart a pool's diversion that was disabled or has stopped

@@ -4,97 +4,33 @@ use std::borrow::Cow;
 
 use convoy_proto::csv_cell;
 
-/// The usual separators, in order of preference.
-pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+use crate::csv_file;
+
+/// The number of characters of a skipped line that its report quotes.
+const QUOTED_CHARS: usize = 60;
+
 /// Characters that people and programs put around an address.
 const QUOTES: [(&str, &str); 5] = [("'", "'"), ("\"", "\""), ("=\"", "\""), ("“", "”"), ("‘", "’")];
 /// A longer text is not sent to the node. It leaves room for a domain that is shorter in A-labels.
 const MAX_ADDRESS_BYTES: usize = 1000;
 
-/// How a cell in double quotes ends.
-enum Quoted<'a> {
-    /// At a quote before a separator or the end of the line. Has the content, and the text after
-    /// the separator.
-    Closed(&'a str, Option<&'a str>),
-    /// Not on this line.
-    Open,
-    /// At a quote before other text, as in `"Ann" <ann@example.com>`.
-    Stray,
-}
-
-/// Finds the end of a quoted cell in the text after its opening quote.
-fn quoted(text: &str, separator: char) -> Quoted<'_> {
-    let mut from = 0;
-    while let Some(at) = text[from..].find('"').map(|at| from + at) {
-        if text[at + 1..].starts_with('"') {
-            from = at + 2;
-            continue;
-        }
-        let after = without_padding(&text[at + 1..], separator);
-        return match after.strip_prefix(separator) {
-            None if !after.is_empty() => Quoted::Stray,
-            rest => Quoted::Closed(&text[..at], rest),
-        };
-    }
-    Quoted::Open
-}
-
-fn without_padding(text: &str, separator: char) -> &str {
-    text.trim_start_matches(|c: char| c != separator && c.is_whitespace())
-}
-
-/// Calls `visit` with each cell of a line, and whether it opens a quote that does not end.
-fn each<'a>(line: &'a str, separator: char, mut visit: impl FnMut(Cow<'a, str>, bool)) {
-    let mut rest = Some(line);
-    while let Some(text) = rest {
-        let inner = without_padding(text, separator).strip_prefix('"');
-        let end = inner.map(|inner| quoted(inner, separator));
-        if let Some(Quoted::Closed(cell, after)) = end {
-            let cell = cell.trim();
-            visit(
-                if cell.contains('"') { cell.replace("\"\"", "\"").into() } else { cell.into() },
-                false,
-            );
-            rest = after;
-            continue;
-        }
-        let (cell, after) = text.split_once(separator).unzip();
-        visit(cell.unwrap_or(text).trim().into(), matches!(end, Some(Quoted::Open)));
-        rest = after;
-    }
-}
-
 /// The cells of a line, trimmed and without their quotes. An unmatched quote is an ordinary
 /// character.
 pub(super) fn split(line: &str, separator: char) -> Vec<Cow<'_, str>> {
-    let mut cells = Vec::new();
-    each(line, separator, |cell, _| cells.push(cell));
-    cells
-}
-
-/// Whether a line ends inside a quoted cell.
-pub(super) fn ends_in_quotes(line: &str, separator: char) -> bool {
-    let mut is_open = false;
-    if line.contains('"') {
-        each(line, separator, |_, opens| is_open |= opens);
+    if !line.contains(['"', separator]) {
+        return vec![line.trim().into()];
     }
-    is_open
+    let mut cells = csv::ByteRecord::with_capacity(line.len() + 1, 16);
+    csv_file::split(line, separator, &mut cells);
+    cells.iter().map(|cell| String::from_utf8_lossy(cell).trim().to_owned().into()).collect()
 }
 
-/// The number of lines that belong to a quoted cell which the previous line has left open. It is 0
-/// if the quote does not end, or if it would enclose a line that has a cell with an address.
-pub(super) fn continuations(lines: &[&str], separator: char) -> usize {
-    for (count, line) in (1..).zip(lines) {
-        match quoted(line, separator) {
-            Quoted::Closed(text, _) if !has_bare_address(text, separator) => return count,
-            Quoted::Open if !has_bare_address(line, separator) => {}
-            _ => break,
-        }
-    }
-    0
+/// The start of a line or cell, in quotes, for a report.
+pub(super) fn quoted(text: &str) -> String {
+    format!("{:?}", text.trim().chars().take(QUOTED_CHARS).collect::<String>())
 }
 
-fn has_bare_address(text: &str, separator: char) -> bool {
+pub(super) fn has_bare_address(text: &str, separator: char) -> bool {
     text.split(separator).any(|cell| is_address(cell.trim()))
 }
 

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
-use super::cells::{self, SEPARATORS};
+use super::cells;
+use crate::csv_file::SEPARATORS;
 
 /// The number of lines from which the layout is detected.
 pub(super) const SAMPLE_LINES: usize = 200;

@@ -10,8 +10,8 @@ use std::borrow::Cow;
 use convoy_proto::format::shell_word;
 use convoy_text::{DecodeError, INVALID};
 
+use super::cells::quoted;
 use super::layout::{Header, title};
-use super::lines::quoted;
 use super::status::{CellMeaning, Kind, Value, declines_marketing};
 use super::survey::{Fate, Survey};
 use super::topic::Topic;

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use super::lines::quoted;
+use super::cells::quoted;
 use super::status::{Value, is_soft_bounce, mentions_leaving};
 use super::topic::Topic;
 

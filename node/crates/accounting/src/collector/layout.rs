@@ -2,6 +2,9 @@
 //! from the collector's configuration and is therefore the same on every replica.
 
 use std::path::Path;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
 
 use bytes::Bytes;
 use convoy_config::settings::{AcctFile, AcctTarget, History, Privacy};
@@ -11,6 +14,7 @@ use crate::wire;
 use crate::wire::privacy::Method;
 
 const DEFAULT_HISTORY_BYTES: u64 = 4 << 30;
+const DAY_S: u64 = 86_400;
 
 /// Builds the layout of the configured files, with all columns resolved. If two sections have the
 /// same target, the first one wins.
@@ -31,17 +35,41 @@ pub(crate) fn describe_event_stream(section: &AcctFile) -> wire::AcctFile {
 }
 
 /// The settings of the history. By default it takes only a small part of the file system of `spool`,
-/// because a full disk stops mail.
-pub(crate) fn describe_history(history: &History, spool: &Path) -> wire::HistorySettings {
-    let default_bytes = || {
-        let disk = rustix::fs::statvfs(spool).map(|it| it.f_blocks.saturating_mul(it.f_frsize));
-        disk.map_or(DEFAULT_HISTORY_BYTES, |bytes| DEFAULT_HISTORY_BYTES.min(bytes / 10))
-    };
+/// because a full disk stops mail, and keeps events for at least the `needed` time.
+pub(crate) fn describe_history(
+    history: &History,
+    spool: &Path,
+    needed: Duration,
+) -> wire::HistorySettings {
+    let default_bytes = || DEFAULT_HISTORY_BYTES.min(file_system_bytes(spool) / 10);
     wire::HistorySettings {
         max_bytes: history.max_bytes.unwrap_or_else(default_bytes),
-        max_age_ms: millis(history.max_age),
+        max_age_ms: millis(if history.is_max_age_set {
+            history.max_age
+        } else {
+            history.max_age.max(needed)
+        }),
         privacy: history.privacy.as_ref().map(describe_privacy),
     }
+}
+
+/// The age to which the history must reach, in whole days, to keep the events that have waited for
+/// a webhook since the given time.
+pub(crate) fn needed_history(waits_since: Option<Timestamp>, now: Timestamp) -> Duration {
+    let days = waits_since.map_or(0, |since| now.since(since).as_secs() / DAY_S);
+    Duration::from_secs((days + 2) * DAY_S)
+}
+
+/// The size limit of the records that wait in `directory` for one pipe or webhook.
+pub(crate) fn max_backlog_bytes(directory: &Path) -> u64 {
+    file_system_bytes(directory) / 5
+}
+
+/// The size of the file system on which `path` is or will be created.
+fn file_system_bytes(path: &Path) -> u64 {
+    let found =
+        path.ancestors().chain([Path::new(".")]).find_map(|it| rustix::fs::statvfs(it).ok());
+    found.map(|it| it.f_blocks.saturating_mul(it.f_frsize)).filter(|it| *it > 0).unwrap_or(u64::MAX)
 }
 
 fn describe_file(file: &AcctFile) -> wire::AcctFile {
@@ -97,6 +125,6 @@ fn describe_privacy(policy: &Privacy) -> wire::Privacy {
     wire::Privacy { method: Some(method) }
 }
 
-fn millis(duration: std::time::Duration) -> u64 {
+fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

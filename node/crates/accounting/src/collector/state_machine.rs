@@ -20,10 +20,10 @@ use prost::Message as _;
 
 use super::decode::{Placed, Records, decode};
 use super::event_stream::EventStream;
+use super::pipe_queues::PipeQueues;
 use super::status::{AppliedState, RetryUntilStopped, SharedState};
 use crate::files::disk::{Disk, SystemDisk};
 use crate::files::writer::{FileWriter, Job};
-use crate::format::row::Format;
 use crate::model::{AccountingDirs, Marks};
 use crate::wire;
 
@@ -94,10 +94,7 @@ pub(crate) struct CollectorCore<D: Disk> {
     events: EventStream,
     history: history::Writer,
     outcomes: outcomes::writer::Writer,
-    /// The command and row format of each configured pipe. `pipe_rows` buffers the rows for the
-    /// pipes until the log entry has been written.
-    pipes: Vec<(Vec<String>, Format)>,
-    pipe_rows: Vec<(Vec<String>, Vec<u8>)>,
+    pipes: PipeQueues,
 }
 
 impl<D: Disk> CollectorCore<D> {
@@ -111,8 +108,7 @@ impl<D: Disk> CollectorCore<D> {
             events: EventStream::default(),
             history: history::Writer::default(),
             outcomes: outcomes::writer::Writer::default(),
-            pipes: Vec::new(),
-            pipe_rows: Vec::new(),
+            pipes: PipeQueues::default(),
         }
     }
 
@@ -124,7 +120,8 @@ impl<D: Disk> CollectorCore<D> {
         self.marks = read_marks(view)?;
         self.shared.breakers.lock().clear();
         let layout = view.get(Table::State, LAYOUT_KEY)?.unwrap_or_default();
-        self.set_layout(wire::Layout::decode(layout.as_slice()).map_err(decode_error)?);
+        self.layout = Arc::new(wire::Layout::decode(layout.as_slice()).map_err(decode_error)?);
+        self.pipes = PipeQueues::open(view, &self.layout)?;
         self.events = EventStream::open(view, &self.layout)?;
         self.history = history::Writer::open(view, self.layout.history.clone())?;
         self.outcomes = outcomes::writer::Writer::open(view)?;
@@ -143,16 +140,6 @@ impl<D: Disk> CollectorCore<D> {
 
     pub(crate) fn sync(&mut self) -> Result<(), MachineError> {
         self.writer.sync()
-    }
-
-    fn set_layout(&mut self, layout: wire::Layout) {
-        self.pipes = layout
-            .files
-            .iter()
-            .filter(|file| !file.command.is_empty())
-            .map(|file| (file.command.clone(), Format::new(file)))
-            .collect();
-        self.layout = Arc::new(layout);
     }
 
     pub(crate) fn apply(
@@ -179,7 +166,8 @@ impl<D: Disk> CollectorCore<D> {
         let layout = entry.layout.take();
         if let Some(layout) = &layout {
             changes.put(Table::State, LAYOUT_KEY, &layout.encode_to_vec());
-            self.set_layout(layout.clone());
+            self.layout = Arc::new(layout.clone());
+            self.pipes.set_layout(layout);
             self.events.set_layout(layout, changes);
             self.history.set(layout.history.clone(), changes);
         }
@@ -198,6 +186,12 @@ impl<D: Disk> CollectorCore<D> {
         }
         let logged = || records.iter().filter(|(_, _, record)| !record.is_unlogged);
         self.events.apply((log_id, &entry), logged().map(|(_, _, row)| row), changes)?;
+        self.pipes.apply(
+            (committed.index, &entry),
+            &self.layout,
+            logged().map(|(_, _, row)| row),
+            changes,
+        )?;
         // Only the files can be ahead of the state, and they may differ in that between replicas.
         let rows =
             logged().filter(|(partition, at, row)| !self.writer.has_row(*partition, *at, row));
@@ -213,9 +207,6 @@ impl<D: Disk> CollectorCore<D> {
             rows: &rows,
             marks: &self.marks,
         })?;
-        if entry.proposer == self.shared.proposer {
-            self.keep_for_pipes(&rows, entry.utc_offset_s);
-        }
         Ok(Vec::new())
     }
 
@@ -285,13 +276,6 @@ impl<D: Disk> CollectorCore<D> {
         }
     }
 
-    fn keep_for_pipes(&mut self, rows: &[&Record], utc_offset_s: i32) {
-        for (command, format) in &self.pipes {
-            let lines = format.rows(rows, utc_offset_s);
-            self.pipe_rows.extend(lines.map(|(_, line)| (command.clone(), line)));
-        }
-    }
-
     pub(crate) fn written(&mut self) {
         let due = [self.events.due(), self.history.due(), self.outcomes.due()];
         self.shared.publish(AppliedState {
@@ -304,9 +288,7 @@ impl<D: Disk> CollectorCore<D> {
             files: self.writer.file_stats(),
             expiry_due: due.into_iter().flatten().min(),
         });
-        for (command, line) in self.pipe_rows.drain(..) {
-            self.shared.pipes.feed(&command, line);
-        }
+        self.pipes.publish(&self.shared.pipe_queues);
     }
 }
 

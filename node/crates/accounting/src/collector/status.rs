@@ -18,7 +18,6 @@ use crate::files::output::AccountingFileStats;
 use crate::files::rotation::Rotations;
 use crate::files::writer::IoRetryPolicy;
 use crate::model::Marks;
-use crate::pipe::Pipes;
 use crate::wire;
 
 /// Delay before a failed file operation is retried.
@@ -27,9 +26,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// State shared between the state machine and the other accounting components.
 #[derive(Debug)]
 pub(crate) struct SharedState {
-    /// Random ID that distinguishes the entries proposed by this process from all others.
-    pub proposer: u64,
-    pub pipes: Pipes,
+    /// The size limit of each pipe's queue while this node is the collector.
+    pub pipe_max_bytes: u64,
+    pub pipe_queues: watch::Sender<Arc<Vec<wire::PipeQueue>>>,
     pub integrity: Arc<Integrity>,
     /// What the circuit breakers have counted of the applied rows.
     pub breakers: Arc<Mutex<Counts>>,
@@ -66,11 +65,11 @@ struct RetryState {
 }
 
 impl SharedState {
-    pub(crate) fn new(proposer: u64, integrity: Integrity) -> Arc<Self> {
+    pub(crate) fn new(pipe_max_bytes: u64, integrity: Integrity) -> Arc<Self> {
         Arc::new(Self {
-            proposer,
+            pipe_max_bytes,
             integrity: Arc::new(integrity),
-            pipes: Pipes::default(),
+            pipe_queues: watch::Sender::default(),
             breakers: Arc::default(),
             batches_changed: watch::Sender::new(()),
             health: OnceLock::new(),

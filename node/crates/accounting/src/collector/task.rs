@@ -25,6 +25,7 @@ use tonic::Status;
 use super::status::{AppliedState, CollectorRequest, SharedState};
 use crate::collector::webhook::Webhooks;
 use crate::files::rotation;
+use crate::pipe::Pipes;
 use crate::wire;
 
 /// Capacity of the collector's request channel.
@@ -50,6 +51,7 @@ pub(crate) struct Collector {
     pub propose: Arc<dyn Propose>,
     pub layouts: LayoutSource,
     pub webhooks: Arc<Webhooks>,
+    pub pipes: Arc<Pipes>,
     /// Becomes true when the node stops.
     pub stopping: watch::Receiver<bool>,
 }
@@ -153,6 +155,7 @@ impl Collector {
             self.step(gathered).await;
         }
         self.stop_exports();
+        self.pipes.stop().await;
     }
 
     /// The time until this node must close a webhook batch, if the tick could be too late for it.
@@ -164,7 +167,7 @@ impl Collector {
 
     /// Stops pipes and webhooks; the next collector takes them over.
     fn stop_exports(&self) {
-        self.shared.pipes.set(&wire::Layout::default(), self.shared.health().watchdog());
+        self.pipes.set(&wire::Layout::default());
         self.webhooks.set(&wire::Layout::default());
     }
 
@@ -175,7 +178,7 @@ impl Collector {
             return;
         }
         let mut layout = (self.layouts)();
-        self.shared.pipes.set(&layout, self.shared.health().watchdog());
+        self.pipes.set(&layout);
         self.webhooks.set(&layout);
         let state = self.shared.applied_state();
         if *layout != *state.layout && !self.propose.has_active_configuration() {
@@ -195,7 +198,7 @@ impl Collector {
         let entry = wire::Entry {
             now_ms: now.as_millis(),
             utc_offset_s,
-            proposer: self.shared.proposer,
+            pipe_max_bytes: Some(self.shared.pipe_max_bytes),
             layout: new_layout,
             batches: gathered.batches.iter().map(|(batch, _)| batch.clone()).collect(),
             rotate: gathered.rotate.as_ref().map(|(rotate, _)| rotate.clone()),

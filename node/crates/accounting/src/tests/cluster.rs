@@ -474,10 +474,13 @@ async fn rows_of_all_nodes_are_written_once_across_leader_changes() {
     cluster.check(&format!("seed {seed}"));
     let stored = cluster.stored.len();
     assert!(stored > 300, "only {stored} rows were stored");
-    let piped = cluster.piped();
-    let once: BTreeSet<&String> = piped.iter().collect();
-    assert_eq!(piped.len(), once.len(), "a pipe gets a row at most once");
-    assert!(!piped.is_empty());
+    let is_piped = || cluster.stored.is_subset(&cluster.piped().into_iter().collect());
+    let piping = async {
+        while !is_piped() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    assert!(timeout(LONG, piping).await.is_ok(), "a pipe gets every row");
     cluster.post().await;
     cluster.stop().await;
 }

@@ -21,7 +21,7 @@ pub(super) const DKIM_KEY: &str = "DKIM key";
 const MAX_NAMES: usize = 20;
 
 /// The kind and the name of an object.
-fn identity(row: &StoredObject) -> Option<(Kind, &str)> {
+pub(super) fn identity(row: &StoredObject) -> Option<(Kind, &str)> {
     Some(match row.object.as_ref()? {
         Any::Tenant(tenant) => (Kind::Tenants, &tenant.name),
         Any::User(user) => (Kind::Users, &user.name),

@@ -103,16 +103,17 @@ impl Service {
         request: proto::RestoreRequest,
         who: String,
     ) -> Result<proto::RestoreReply, Status> {
-        let proto::RestoreRequest { file, skip_unreachable, before_lists } = request;
+        let proto::RestoreRequest { file, skip_unreachable, before_lists, revive } = request;
         if file.len() > MAX_FILE_BYTES {
             let most = MAX_FILE_BYTES >> 20;
             return Err(Status::out_of_range(format!("a backup holds at most {most} MiB")));
         }
         let saved = off_thread(move || backup::decode(&file)).await?.map_err(refused)?;
-        let (saved, locked) = self.adapt(saved).await?;
+        let (saved, locked, later_changes) = self.adapt(saved, revive).await?;
         let (plan, mut enabled) = self.plan(&saved).await?;
         locked.keys().for_each(|key| _ = enabled.remove(&format!("{} {key}", objects::DKIM_KEY)));
-        let mut reply = proto::RestoreReply { made_at: saved.made_at, ..Default::default() };
+        let mut reply =
+            proto::RestoreReply { made_at: saved.made_at, later_changes, ..Default::default() };
         let (active, plan) = off_thread(move || (plan.versions.active(), plan)).await?;
         if let Some((version, bundle)) = &active {
             reply.configuration = Some(self.verify(*version, bundle, skip_unreachable).await?);
@@ -168,24 +169,27 @@ impl Service {
     }
 
     /// Opens the saved URLs, and adapts the saved DKIM keys to the cluster. Also returns the
-    /// warnings about the keys, by name. Fails if the backup would mix two tenants of one name.
+    /// warnings about the keys, by name, and the later changes that stay.
+    /// Fails if the backup would mix two tenants of one name.
     async fn adapt(
         &self,
         mut saved: Backup,
-    ) -> Result<(Arc<Backup>, BTreeMap<String, String>), Status> {
+        revive: Vec<String>,
+    ) -> Result<(Arc<Backup>, BTreeMap<String, String>, Vec<String>), Status> {
         self.catch_up("").await?;
         let sealing_ids = sealing::common_ids(&self.ports).await;
         let current = self.export().await?;
         objects::check_same_tenants(&saved, &current).map_err(Status::failed_precondition)?;
         let keys = self.ports.runtime.config().sealing.keys.clone();
         off_thread(move || {
+            let kept = super::later_changes::keep(&mut saved, &current, &revive).map_err(Status::not_found)?;
             for warning in webhooks::open_urls(&mut saved, &keys) {
                 tracing::warn!("{warning}");
             }
             let warnings = dkim_keys::adapt(&mut saved, &current, &sealing_ids);
-            (Arc::new(saved), warnings)
+            Ok((Arc::new(saved), warnings, kept))
         })
-        .await
+        .await?
     }
 
     /// Computes the changes that a restore would make to the current cluster state, and the

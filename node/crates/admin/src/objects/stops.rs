@@ -73,7 +73,7 @@ async fn add(ports: &Ports, pause: Pause) -> Result<(bool, u64), Status> {
     }
 }
 
-fn check_exists(ports: &Ports, name: &str) -> Result<(), Status> {
+pub(crate) fn check_exists(ports: &Ports, name: &str) -> Result<(), Status> {
     if ports.runtime.config().users.contains_key(name) {
         return Ok(());
     }

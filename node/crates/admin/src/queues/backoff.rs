@@ -23,7 +23,7 @@ use super::diversions;
 use super::filter::queues_or_all;
 use super::selection::Selection;
 use crate::ports::Ports;
-use crate::rpc::reply::{not_recorded, refused};
+use crate::rpc::reply::not_recorded;
 
 /// A snapshot of the back-off state, for looking up the mode of many queues.
 pub(crate) struct Modes {
@@ -149,6 +149,9 @@ async fn record_change(
     author: &str,
 ) -> Result<proto::SwitchReply, Status> {
     let pattern = stored_pattern(pattern)?;
+    if holds {
+        super::names::check_vmta(ports, &pattern).await?;
+    }
     let selection = Selection::resolve(ports, pattern.clone()).await;
     let (known, now) = (known(ports), Timestamp::now());
     let held = |(other, word): (&ThrottleTarget, &ThrottleSetting)| {
@@ -188,7 +191,7 @@ fn too_many_settings() -> Status {
 /// Converts an operator's pattern to its stored form. The state machine matches these patterns
 /// itself, and only by A-labels.
 fn stored_pattern(text: &str) -> Result<QueuePattern, Status> {
-    let pattern = QueuePattern::parse_idn(text).map_err(refused)?;
+    let pattern = super::names::queues(text)?;
     if pattern.needs_u_labels() {
         return Err(Status::invalid_argument(format!(
             "`{text}` has no spelling in A-labels, which this command needs: write each \
@@ -225,7 +228,13 @@ pub(crate) async fn disable(
     request: &proto::DisableSourceRequest,
     author: &str,
 ) -> Result<proto::SwitchReply, Status> {
-    let target = (Some(source(&request.source)?), request.pattern.as_str());
+    let (address, cluster) = (source(&request.source)?, Arc::clone(&ports.meta.cluster().borrow()));
+    if ports.runtime.config().source_hosts_at(address).next().is_none()
+        && cluster.members.values().all(|it| !it.egress_addresses.contains(&address))
+    {
+        return Err(Status::not_found(format!("no smtp-source-host has the address {address}")));
+    }
+    let target = (Some(address), request.pattern.as_str());
     let end = match request.reenable_after_ms {
         0 => ThrottleExpiry::Never,
         ms => ThrottleExpiry::At(Timestamp::now() + Duration::from_millis(ms)),

@@ -59,6 +59,9 @@ pub(crate) fn delete(
     }
     let ports = Arc::clone(ports);
     Ok(stream(move |items| async move {
+        if scope == Scope::Everywhere {
+            super::names::check_queue(&ports, request.filter.as_ref()).await?;
+        }
         let leaders = Leaders::now(&ports, scope).await;
         let mut deletion = Deletion {
             ports: &ports,
@@ -84,6 +87,9 @@ pub(crate) fn delete(
         }
         if let Some((_, status)) = deletion.failed.pop_first() {
             return Err(status);
+        }
+        if scope == Scope::Everywhere && progress.deleted + progress.in_flight == 0 {
+            super::names::check_exist(&ports, &filter).await?;
         }
         let missing = leaders.relevant(&ports, missing).await;
         let _gone = items.send(Ok(DeleteProgress { finished: true, missing, ..progress })).await;

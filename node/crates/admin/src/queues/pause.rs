@@ -18,6 +18,7 @@ use convoy_state::meta::pause::{
 use convoy_state::meta::queue_pattern::{QueuePattern, jobs_overlap, matches};
 use tonic::Status;
 
+use super::names;
 use super::selection::Selection;
 use crate::objects::pause_note::note;
 use crate::objects::{commit, tenants};
@@ -48,7 +49,8 @@ pub(crate) async fn pause(
     let note = note(ports, &request, author)?;
     let (kind, rule) = match request.target() {
         PauseTarget::Queue => {
-            let pattern = QueuePattern::parse_idn(&request.name).map_err(refused)?;
+            let pattern = names::queues(&request.name)?;
+            names::check_vmta(ports, &pattern).await?;
             (PauseKind::PausedQueues, pattern.to_string())
         }
         PauseTarget::Job => (PauseKind::PausedJobs, job(&request.name)?.to_owned()),
@@ -177,7 +179,7 @@ async fn lift(ports: &Ports, switch: PauseKind, what: &str) -> Result<bool, Stat
 
 /// Resumes the matching queues.
 pub(crate) async fn resume_queue(ports: &Ports, text: &str) -> Result<proto::SwitchReply, Status> {
-    let pattern = QueuePattern::parse_idn(text).map_err(refused)?;
+    let pattern = names::queues(text)?;
     let (stored, rules) = (pattern.to_string(), ports.queue.pause_rules().names(PauseType::Queue));
     let mut changed = lift(ports, PauseKind::PausedQueues, &stored).await?;
     let mut remaining = Vec::new();

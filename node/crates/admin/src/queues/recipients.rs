@@ -41,6 +41,10 @@ pub(crate) fn list(
     }
     let ports = Arc::clone(ports);
     Ok(stream(move |items| async move {
+        let is_checked = scope == Scope::Everywhere && (request.is_preview || !shows(request.action()));
+        if is_checked {
+            super::names::check_queue(&ports, request.filter.as_ref()).await?;
+        }
         let leaders = Leaders::now(&ports, scope).await;
         let mut done = match &goals {
             Some(goals) => reroute::here(&ports, scope, &filter, goals, &items).await,
@@ -55,6 +59,9 @@ pub(crate) fn list(
             if let Err(status) = list_there(peer, &request, &mut done, &items).await {
                 done.missing.push(fan_out::missing(node, &fan_out::reason(&status)));
             }
+        }
+        if is_checked && done.recipients + done.in_work == 0 {
+            super::names::check_exist(&ports, &filter).await?;
         }
         done.missing = match shows(request.action()) {
             true => leaders.gaps(&ports, done.missing).await,
@@ -153,7 +160,10 @@ async fn list_here(
         let (mut targets, mut holds) = (Vec::new(), Vec::new());
         let mut woken = HashSet::new();
         for stored in &page {
-            for (waiting, recipient) in filter.select(stored, now) {
+            let is_done = |it: &OpenRecipient| {
+                action == if it.held { proto::ListAction::Hold } else { proto::ListAction::Release }
+            };
+            for (waiting, recipient) in filter.select(stored, now).filter(|it| !is_done(it.0)) {
                 if done.recipients + targets.len() as u64 >= most {
                     done.more = true;
                     break;

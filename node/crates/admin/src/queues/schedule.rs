@@ -27,7 +27,11 @@ pub(crate) async fn schedule(
     scope: Scope,
     request: &proto::ScheduleRequest,
 ) -> Result<proto::ScheduleReply, Status> {
-    let pattern = QueuePattern::parse_idn(&request.pattern).map_err(refused)?.to_string();
+    let pattern = super::names::queues(&request.pattern)?;
+    if scope == Scope::Everywhere {
+        super::names::check_vmta(ports, &pattern).await?;
+    }
+    let pattern = pattern.to_string();
     let request = &proto::ScheduleRequest { pattern, ..*request };
     let leaders = Leaders::now(ports, scope).await;
     let others = fan_out::call_all(ports, scope, SCHEDULE_DEADLINE, |mut peer| {

@@ -10,6 +10,7 @@ use convoy_proto::format::{caveats, deletion};
 use futures_util::StreamExt as _;
 use tonic::{Request, Status};
 
+use crate::incomplete::{check_nodes, check_switch};
 use crate::ports::Ports;
 use crate::service::Service;
 
@@ -121,6 +122,7 @@ impl Command {
                 return delete(&service, &caller, filter, sends_dsn).await;
             }
         };
+        check_switch(reply.get_ref())?;
         Ok(switched(done, reply.get_ref()))
     }
 }
@@ -167,7 +169,7 @@ async fn schedule(
         from(caller, proto::ScheduleRequest { pattern, retry_recipients, wake_only: false });
     let reply = service.schedule(request).await?.into_inner();
     let done = format!("{} of {} matching queues scheduled.", reply.scheduled, reply.matching);
-    Ok(done + &missing_nodes_text(&reply.missing))
+    check_nodes(&reply.missing, &done).map(|()| done)
 }
 
 async fn delete(
@@ -183,7 +185,8 @@ async fn delete(
     while let Some(page) = pages.next().await {
         done = page?;
     }
-    Ok(deletion(&done, sends_dsn) + &missing_nodes_text(&done.missing))
+    let text = deletion(&done, sends_dsn);
+    check_nodes(&done.missing, &text).map(|()| text)
 }
 
 /// A sentence for each node that did not respond.

@@ -159,7 +159,7 @@ impl Pages {
                 (StatusCode::INTERNAL_SERVER_ERROR, "Internal error: see the log.".to_owned())
             }
             Err(_late) => (
-                StatusCode::OK,
+                StatusCode::ACCEPTED,
                 "The command is still running; its result will be in the log.".to_owned(),
             ),
         }

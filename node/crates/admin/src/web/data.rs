@@ -137,6 +137,7 @@ pub(super) fn list_request(ask: &PageRequest) -> proto::ListRequest {
         action: proto::ListAction::Show.into(),
         vmta: String::new(),
         priority: None,
+        is_preview: false,
     }
 }
 

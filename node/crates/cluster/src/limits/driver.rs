@@ -24,6 +24,7 @@ use tokio::sync::{Notify, watch};
 use tonic::{Request, Response, Status};
 
 use super::coordinator::Coordinator;
+use super::debts::{self, Debts};
 use super::lessee::{Lessee, LimitStatus};
 use super::protocol::{ENTITLEMENT_RESERVED, LeaseRequest, LeaseResponse};
 use super::schedule::Schedule;
@@ -31,6 +32,8 @@ use super::wire;
 
 /// The interval at which unused limits are forgotten.
 const TIDY_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between two writes of the debts.
+const SAVE_PAUSE: Duration = Duration::from_millis(250);
 /// Timeout for a coordinator's response.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of requests in one call.
@@ -48,6 +51,8 @@ pub struct LeaseDriverDeps {
     pub peers: Arc<dyn Peers>,
     /// The number of queue partitions, over which the limits are distributed.
     pub partitions: u32,
+    /// The file for what was sent ahead of slow rate limits.
+    pub debt_file: Option<std::path::PathBuf>,
 }
 
 /// Runs this node's side of the lease protocol, both as lessee and as coordinator.
@@ -60,6 +65,10 @@ pub struct Driver {
     urgent: Notify,
     /// Notified when there are nodes to prompt.
     prompting: Notify,
+    debts: Mutex<Debts>,
+    /// Notified when the members are to be asked for their debts, and when this node has a long one.
+    asking: Notify,
+    indebted: Notify,
 }
 
 /// The partitions whose limits this node coordinates.
@@ -102,6 +111,9 @@ impl Driver {
         let lessee = Lessee::new(me, incarnation, deps.partitions, members.clone());
         let leading = Leading { members, ..Leading::default() };
         Arc::new(Self {
+            debts: Mutex::new(Debts::open(deps.debt_file.as_deref())),
+            asking: Notify::new(),
+            indebted: Notify::new(),
             deps,
             incarnation,
             lessee: Mutex::new(lessee),
@@ -133,6 +145,8 @@ impl Driver {
         tokio::select! {
             () = self.send_requests() => {}
             () = self.send_prompts() => {}
+            () = self.ask_for_debts() => {}
+            () = self.save_debts() => {}
         }
     }
 
@@ -208,6 +222,77 @@ impl Driver {
                     calls.extend(self.call(node, &[], monotonic()));
                 }
             }
+        }
+    }
+
+    async fn ask_for_debts(&self) {
+        loop {
+            self.asking.notified().await;
+            let asked = self.debts.lock().asked();
+            let debt = |(key, _): &(LimitKey, _)| proto::Debt {
+                key: key.as_str().to_owned(),
+                ..Default::default()
+            };
+            let list = proto::DebtList { debts: asked.iter().map(debt).collect() };
+            if asked.is_empty() {
+                continue;
+            }
+            let members = members(self.deps.meta.me(), &self.deps.meta.cluster().borrow());
+            let answers = members.into_iter().map(|node| self.debts_of(node, list.clone()));
+            let answers = futures_util::future::join_all(answers).await;
+            let now = monotonic();
+            for (at, (key, assumed)) in asked.into_iter().enumerate() {
+                let end = |list: &Option<proto::DebtList>| {
+                    let debt = list.as_ref().and_then(|it| it.debts.get(at));
+                    debt.map_or(assumed, |it| now + Duration::from_millis(it.wait_ms))
+                };
+                let known = answers.iter().map(end).max().unwrap_or(assumed);
+                let ready_at = self.update_lessee(|it| it.shorten_wait(&key, assumed, known));
+                self.debts.lock().settle(key, ready_at);
+            }
+        }
+    }
+
+    async fn debts_of(&self, node: NodeId, list: proto::DebtList) -> Option<proto::DebtList> {
+        if node == self.deps.meta.me() {
+            return Some(self.own_debts(list));
+        }
+        let mut client = LimitsClient::new(self.deps.peers.channel(node).ok()?)
+            .max_decoding_message_size(MESSAGE_MAX);
+        let asked = tokio::time::timeout(self.deps.peers.call_timeout(TIMEOUT), client.debts(list));
+        Some(asked.await.ok()?.ok()?.into_inner())
+    }
+
+    fn own_debts(&self, mut list: proto::DebtList) -> proto::DebtList {
+        let now = monotonic();
+        for debt in &mut list.debts {
+            let former = self.debts.lock().former(&debt.key);
+            let end = self
+                .lessee
+                .lock()
+                .debt(&LimitKey::from_text(&debt.key))
+                .map_or(former, |at| at.max(former));
+            debt.wait_ms = end.saturating_duration_since(now).as_millis() as u64;
+        }
+        list
+    }
+
+    async fn save_debts(&self) {
+        let mut saved = std::collections::HashMap::new();
+        loop {
+            self.indebted.notified().await;
+            let current = self.lessee.lock().debts(monotonic() + debts::SHORT);
+            let all = self.debts.lock().list(current, monotonic());
+            let is_new = all.iter().any(|(key, debt)| saved.get(key) != Some(debt));
+            if let Some(path) = self.deps.debt_file.clone().filter(|_| is_new) {
+                match debts::save(path, &all).await {
+                    Ok(()) => saved = all,
+                    Err(error) => {
+                        tracing::warn!("cannot store what was sent under rate limits: {error}")
+                    }
+                }
+            }
+            tokio::time::sleep(SAVE_PAUSE).await;
         }
     }
 
@@ -375,7 +460,17 @@ fn members(me: NodeId, cluster: &Cluster) -> Vec<NodeId> {
 
 impl LimitAllocator for Driver {
     fn share(&self, bound: &LimitSpec, usage: Usage, now: Instant) -> Share {
-        self.update_lessee(|lessee| lessee.share(bound, usage, now))
+        let share = self.update_lessee(|lessee| lessee.share(bound, usage, now));
+        if bound.period <= debts::SHORT {
+            return share;
+        }
+        if usage.busy_until > Some(now + debts::SHORT) {
+            self.indebted.notify_one();
+        }
+        self.debts.lock().check(bound, share, now).unwrap_or_else(|| {
+            self.asking.notify_one();
+            Share { units: 0, ready_at: None, ..share }
+        })
     }
 
     fn set_idle(&self, key: &LimitKey, idle: u64) {
@@ -399,6 +494,13 @@ pub struct Service(Arc<Driver>);
 
 #[tonic::async_trait]
 impl Limits for Service {
+    async fn debts(
+        &self,
+        request: Request<proto::DebtList>,
+    ) -> Result<Response<proto::DebtList>, Status> {
+        Ok(Response::new(self.0.own_debts(request.into_inner())))
+    }
+
     async fn share(
         &self,
         request: Request<proto::ShareRequest>,

@@ -260,6 +260,34 @@ impl Lessee {
         Share { units: allowed.open, held: allowed.held, ready_at }
     }
 
+    /// When the events of this node under a rate limit are paid off.
+    pub(super) fn debt(&self, key: &LimitKey) -> Option<Instant> {
+        self.records.get(key)?.busy_until
+    }
+
+    /// The debts that last beyond `after`.
+    pub(super) fn debts(&self, after: Instant) -> Vec<(LimitSpec, Instant)> {
+        let long =
+            |it: &Record| it.busy_until.filter(|at| *at > after).map(|at| (it.bound.clone(), at));
+        self.records.values().filter_map(long).collect()
+    }
+
+    /// Shortens the wait for a rate's first event from `assumed` to `known`, unless the share has
+    /// changed hands since. Returns the end of the wait.
+    pub(super) fn shorten_wait(
+        &mut self,
+        key: &LimitKey,
+        assumed: Instant,
+        known: Instant,
+    ) -> Instant {
+        let record = self.records.get_mut(key).filter(|it| it.ready_at() <= Some(assumed));
+        let Some(record) = record else { return assumed };
+        record.ready_at = record.ready_at.map(|at| at.min(known));
+        record.barred_until = record.barred_until.map(|at| at.min(known));
+        self.changed = true;
+        record.ready_at().unwrap_or(known)
+    }
+
     /// Records how many of the connections under a limit are idle.
     pub(super) fn set_idle(&mut self, key: &LimitKey, idle: u64, now: Instant) {
         if let Some(record) = self.records.get_mut(key) {

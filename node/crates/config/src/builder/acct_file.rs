@@ -10,6 +10,7 @@ use super::{
 };
 use crate::checker;
 use crate::diagnostic::{Diagnostic, did_you_mean};
+use crate::model::processors::{Processor, ProcessorKind};
 use crate::position::Text;
 use crate::schema::record_fields::{self, FieldName};
 use crate::settings::{AcctFile, AcctTarget, FieldItem, HeaderMap, QueuePattern, RecordColumns};
@@ -23,6 +24,7 @@ const MIN_MAX_SIZE_BYTES: u64 = 1 << 20;
 /// All accounting files, in file order, and the event stream.
 pub(super) fn acct_files(
     root: &Checked,
+    processors: &[Processor],
     diagnostics: &mut Diagnostics,
 ) -> (Vec<AcctFile>, Option<AcctFile>) {
     let (mut files, mut stream) = (Vec::new(), None);
@@ -31,7 +33,7 @@ pub(super) fn acct_files(
         let own = view(Scope::AcctFile, &settings);
         let webhook = webhook::webhook(&own, &target, diagnostics);
         warn_without_move_to(&own, diagnostics);
-        let records = columns(&settings, &own, diagnostics);
+        let records = columns(&settings, &own, &default_records(processors), diagnostics);
         let escapes_formulas = escapes_formulas(&own, &target, webhook.is_some(), diagnostics);
         let file = AcctFile {
             target,
@@ -43,7 +45,10 @@ pub(super) fn acct_files(
                 Some(_) => webhook::batch_size(&own, diagnostics),
                 None => max_size(&own, diagnostics),
             },
-            delete_after: own.time_or_never("delete-after"),
+            // The default is for files that have been finished, not for records that still wait.
+            delete_after: own
+                .time_or_never("delete-after")
+                .filter(|_| webhook.is_none() || own.last("delete-after").is_some()),
             sync: own.flag("sync"),
             iso_times: own.flag("iso-times"),
             user_string: own.text("user-string").unwrap_or_default(),
@@ -139,18 +144,28 @@ fn max_size(own: &View<'_>, diagnostics: &mut Diagnostics) -> u64 {
     size
 }
 
+/// The record types of a section without `records`. They include the reports that a processor
+/// consumes, which are in no other file.
+fn default_records(processors: &[Processor]) -> Vec<RecordType> {
+    let has = |kind| processors.iter().any(|it| it.reads == kind);
+    let mut kinds = vec![RecordType::Delivery, RecordType::Bounce];
+    kinds.extend(has(ProcessorKind::Bounces).then_some(RecordType::RemoteBounce));
+    kinds.extend(has(ProcessorKind::Complaints).then_some(RecordType::FeedbackLoop));
+    kinds
+}
+
 /// The record types and their columns. A type without `record-fields` gets the default columns
 /// (`*`).
 fn columns(
     settings: &Settings,
     own: &View<'_>,
+    default: &[RecordType],
     diagnostics: &mut Diagnostics,
 ) -> Vec<RecordColumns> {
-    let default = [RecordType::Delivery, RecordType::Bounce];
     let kinds: &[RecordType] = match own.value("records") {
-        _ if own.flag("event-stream") && own.last("records").is_none() => &RecordType::ALL,
-        Some(Value::Records(kinds)) => kinds,
-        _ => &default,
+        Some(Value::Records(kinds)) if own.last("records").is_some() => kinds,
+        _ if own.flag("event-stream") => &RecordType::ALL,
+        _ => default,
     };
     let mut columns: Vec<RecordColumns> = Vec::new();
     for kind in kinds {

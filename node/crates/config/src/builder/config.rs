@@ -46,8 +46,8 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
     server.web.tls =
         listener::default_tls(&listeners, &global).map(|usual| web::tls(usual, &global));
     server.dummy_smtp = dummy_smtp::dummy_smtp(&global, &listeners, diagnostics);
-    let (acct_files, event_stream) = acct_file::acct_files(root, diagnostics);
     let processors = processors::processors(root, &macros, diagnostics);
+    let (acct_files, event_stream) = acct_file::acct_files(root, &processors.0, diagnostics);
     let users = user::users(root, diagnostics);
     let files: Vec<_> = acct_files.iter().chain(&event_stream).collect();
     let mut rules = rules(root, &global, &macros, &server.local_names, &users, &files, diagnostics);

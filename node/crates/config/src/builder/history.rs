@@ -31,7 +31,8 @@ pub(super) fn history<'a>(
     // The history shows no more than any accounting file does, and a fixed text hides the most.
     let policies = sections.filter_map(|section| section.privacy.as_ref());
     let privacy = policies.min_by_key(|policy| !matches!(policy, Privacy::Redacted(_))).cloned();
-    own.flag("history").then_some(History { max_age, max_bytes, privacy })
+    let is_max_age_set = own.last("history-max-age").is_some();
+    own.flag("history").then_some(History { max_age, is_max_age_set, max_bytes, privacy })
 }
 
 /// For how many days the table of outcomes is kept.
@@ -55,7 +56,12 @@ mod tests {
     #[test]
     fn the_history_is_on_by_default_and_takes_the_strictest_privacy_policy() {
         let history = |text: &str| Config::from_text(text).unwrap().history;
-        let default = History { max_age: MIN_AGE * 7 * 86_400, max_bytes: None, privacy: None };
+        let default = History {
+            max_age: MIN_AGE * 7 * 86_400,
+            is_max_age_set: false,
+            max_bytes: None,
+            privacy: None,
+        };
         assert_eq!(history(""), Some(default));
         assert_eq!(history("history no\n"), None);
         let file =

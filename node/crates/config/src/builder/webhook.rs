@@ -74,7 +74,7 @@ pub(super) fn settings(global: &Settings, diagnostics: &mut Diagnostics) -> Webh
         Some(Value::Network(network)) => Some(*network),
         _ => None,
     };
-    let max_backlog_age = own.time("webhook-max-backlog-age");
+    let max_backlog_age = own.time_or_never("webhook-max-backlog-age").unwrap_or(Duration::MAX);
     if let Some(setting) = own.last("webhook-max-backlog-age")
         && max_backlog_age < Duration::from_secs(1)
     {

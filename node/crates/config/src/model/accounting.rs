@@ -45,6 +45,8 @@ pub struct AcctFile {
 pub struct History {
     /// `history-max-age`.
     pub max_age: Duration,
+    /// Whether that is written. The default yields to events that wait for a webhook.
+    pub is_max_age_set: bool,
     /// `history-max-size`; `None` if the size depends on the disk.
     pub max_bytes: Option<u64>,
     /// The strictest `privacy-policy` of all `<acct-file>` sections.

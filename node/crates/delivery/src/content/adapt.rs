@@ -26,7 +26,7 @@ pub(crate) fn fits((start, rest): &(Bytes, Bytes), width: Width) -> bool {
 /// Adapts the message that consists of `start` and `rest` to SMTP's line limit and to `width`.
 /// Returns `None` if it is to be sent as it is.
 ///
-/// Long lines stay if shortening them would cost the message its DKIM signature for DMARC.
+/// Long lines stay if shortening them would cost the message its only signature, or that for DMARC.
 /// `own_signatures` returns the fields with which this node would sign a message. A conversion is
 /// made regardless: the operator has declared that the server needs it.
 pub(crate) fn for_smtp(
@@ -38,25 +38,31 @@ pub(crate) fn for_smtp(
     let converts =
         width == Width::SevenBit && !message[Headers::parse(&message).body_offset()..].is_ascii();
     let adapted = Bytes::from(transport::adapt(&message, width));
-    let is_used = adapted != message
-        && (converts || !loses_aligned_signature(&message, &adapted, own_signatures));
+    let is_used =
+        adapted != message && (converts || !loses_signature(&message, &adapted, own_signatures));
     is_used.then_some(adapted)
 }
 
-/// Whether the change breaks a signature that may be aligned with the `From` domain, and this node
-/// adds none for that domain or a parent of it.
-fn loses_aligned_signature(
+/// Whether the change breaks a signature or an ARC chain and this node adds no signature, or breaks
+/// one that may be aligned with the `From` domain and this node adds none for that domain or a
+/// parent of it.
+fn loses_signature(
     message: &[u8],
     adapted: &Bytes,
     own_signatures: impl FnOnce(&Bytes) -> String,
 ) -> bool {
-    let Ok(author) = dmarc::author_domain(&Headers::parse(message)) else { return false };
-    // Aligned domains have at least their last two labels in common.
-    let may_be_aligned =
-        |domain: &String| domain.rsplit('.').take(2).eq(author.rsplit('.').take(2));
-    if !dkim::broken_signatures(message, adapted).iter().any(may_be_aligned) {
+    let (headers, broken) = (Headers::parse(message), dkim::broken_signatures(message, adapted));
+    if broken.is_empty() && headers.count("arc-message-signature") == 0 {
         return false;
     }
     let own = dkim::signing_domains(&Headers::parse(own_signatures(adapted).as_bytes()));
-    !own.iter().any(|domain| author == *domain || author.ends_with(&format!(".{domain}")))
+    own.is_empty()
+        || dmarc::author_domain(&headers).is_ok_and(|author| {
+            // Aligned domains have at least their last two labels in common.
+            let may_be_aligned =
+                |domain: &String| domain.rsplit('.').take(2).eq(author.rsplit('.').take(2));
+            let is_parent =
+                |domain: &String| author == *domain || author.ends_with(&format!(".{domain}"));
+            broken.iter().any(may_be_aligned) && !own.iter().any(is_parent)
+        })
 }

@@ -5,10 +5,12 @@
 
 use std::sync::Arc;
 
+use convoy_config::model::learning::is_domain_bounce;
 use convoy_config::model::reply_table::{Echoes, Scope, Throttle};
 use convoy_config::model::rollups::is_rollup;
 use convoy_config::model::smtp_patterns::{ModeAction, QueueAction};
 use convoy_config::{Config, DomainSettings};
+use convoy_message::learning::DOMAIN_LIFETIME;
 use convoy_message::signal::Harm;
 use convoy_message::{Class, Reason};
 use convoy_proto::deferrals::{ExplainReplyRequest, ReplyExplanation};
@@ -95,6 +97,11 @@ fn one(
         category: record::category(config, &verdict, Some(&diagnostic)).to_owned(),
         hard_bounce: is_rejection
             && evidence::harm(&verdict, &diagnostic) == Some(Harm::HardBounce),
+        suppression_lifetime_ms: match is_domain_bounce(&diagnostic.text, stage, &diagnostic.echoes)
+        {
+            true => DOMAIN_LIFETIME.as_millis() as u64,
+            false => 0,
+        },
         ..ReplyExplanation::default()
     })
 }

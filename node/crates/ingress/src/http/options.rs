@@ -15,6 +15,7 @@ pub(super) fn check_unsupported(request: &Request) -> Result<Vec<ApiError>, ApiE
     let is_set = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
     let refused = [
         ("options.skip_suppression", options.skip_suppression),
+        ("options.sandbox", options.sandbox),
         ("content.template_id", is_set(&content.template_id)),
     ];
     if let Some((name, _)) = refused.iter().find(|(_, is_used)| *is_used) {
@@ -25,7 +26,6 @@ pub(super) fn check_unsupported(request: &Request) -> Result<Vec<ApiError>, ApiE
         ("options.initial_open", options.initial_open),
         ("options.click_tracking", options.click_tracking),
         ("options.inline_css", options.inline_css),
-        ("options.sandbox", options.sandbox),
         ("content.amp_html", is_set(&content.amp_html)),
         ("content.use_draft_template", content.use_draft_template),
         ("description", is_set(&request.description)),

@@ -227,14 +227,9 @@ impl ApiConnection {
             error!("({}) the task storing a message failed: {failed}", self.number);
             Err(NotStored::Refused(refusal(&SubmitError::Unknown)))
         })?;
-        // The client is still connected, so the response will most likely arrive. A message without
-        // a Message-ID is therefore confirmed at once: if the client sends the same content again,
-        // that counts as a new message.
-        if guard.unconfirmed.as_ref().is_some_and(|known| !known.has_message_id) {
-            guard.confirm();
-        } else {
-            *self.last.lock() = Some(guard);
-        }
+        // The client is still connected, so it gets the response. If it sends the same content
+        // again, that is a new message.
+        guard.confirm();
         Ok(stored)
     }
 }

@@ -2,6 +2,7 @@
 //! form as that of an SMTP transaction. Performs no I/O.
 
 use std::collections::BTreeMap;
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -127,13 +128,14 @@ impl RequestParser {
         let removed = link_attributes::remove(&mut request.content, self.memory.clone());
         warnings.extend(removed.map_err(|fault| vec![fault])?);
         self.check_count(request.recipients.len()).map_err(|fault| vec![fault])?;
-        let (readers, rejected) =
+        let (mut readers, rejected) =
             validate_recipients(&self.settings, &mut request.recipients, is_built);
         if readers.is_empty() {
             let none = ApiError::missing("at least one valid recipient");
             return Err(std::iter::once(none).chain(rejected).collect());
         }
         let (accepted, transactional) = (readers.len(), request.options.transactional);
+        drop_repeated(&mut request.recipients, &mut readers);
         let annotations = annotations::of(&request, &mut warnings).map(Arc::new);
         let (posting, personaliser) =
             self.messages(request, readers, seed).map_err(|fault| vec![fault])?;
@@ -181,6 +183,8 @@ impl RequestParser {
         read_sender(&self.settings, &request.sender)
             .map_err(|error| ApiError::invalid(format!("sender: {error}")))?;
         let (accepted, mail) = (readers.len(), self.mail(Some(&request.sender), &readers, false)?);
+        let mut named = HashSet::new();
+        readers.retain(|reader| named.insert(reader.rcpt.address.mailbox()));
         let letter = MessageData { body: normalize_lines(&request.message), is_built: false };
         Ok((self.posting(mail, readers, choices, letter)?, accepted, rejected))
     }
@@ -449,6 +453,27 @@ fn read_sender(settings: &SourceSettings, text: &str) -> Result<ReversePath, Add
         return Ok(ReversePath::Null);
     }
     Ok(ReversePath::Address(allowed_spelling(settings, loose_address::parse(text, None)?)))
+}
+
+/// Drops each recipient whose address has come before with the same values.
+fn drop_repeated(
+    recipients: &mut Vec<Object<RequestRecipient>>,
+    readers: &mut Vec<ValidRecipient>,
+) {
+    let mailboxes = Vec::from_iter(readers.iter().map(|reader| reader.rcpt.address.mailbox()));
+    if mailboxes.iter().collect::<HashSet<_>>().len() == mailboxes.len() {
+        return;
+    }
+    let (mut named, all) =
+        (HashSet::new(), std::mem::take(recipients).into_iter().zip(std::mem::take(readers)));
+    for ((given, reader), mailbox) in all.zip(mailboxes) {
+        let values = [&given.substitution_data, &given.metadata]
+            .map(|data| data.as_ref().and_then(|it| it.to_json(usize::MAX)));
+        if named.insert((mailbox, values, given.return_path.clone())) {
+            recipients.push(given);
+            readers.push(reader);
+        }
+    }
 }
 
 /// Returns the valid recipients and the errors of the others, which are removed from `recipients`.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 
-/// A file counts as complete once it has been unchanged for this long.
+/// A file counts as complete once it is closed, and has been unchanged for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum number of names examined and tracked per scan.
 const MAX_TRACKED_FILES: usize = 10_000;
@@ -61,6 +61,7 @@ impl TrackedFile {
 #[derive(Debug, Default)]
 pub(super) struct FileTracker {
     seen: HashMap<OsString, TrackedFile>,
+    pub(super) open: super::open_files::OpenFiles,
 }
 
 impl FileTracker {
@@ -81,6 +82,7 @@ impl FileTracker {
             let known = before.remove(&name);
             let waits = |file: &TrackedFile| {
                 now < file.not_before
+                    || (!file.stored && self.open.contains(&name))
                     || found.len() >= MAX_FILES_PER_SCAN
                     || (stuck && !file.stored)
             };

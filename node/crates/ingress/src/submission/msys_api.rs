@@ -1,5 +1,6 @@
 //! SparkPost's `X-MSYS-API` field, in which an SMTP client gives the options of a transmission as
-//! JSON. A part that cannot be followed is logged and ignored, except for the times of sending.
+//! JSON. A part that cannot be followed is logged and ignored, unless it decides who gets the mail,
+//! when, or from which address.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -23,6 +24,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 const TIMES: [&str; 2] = ["start_time", "expires_at"];
 
+/// The parts that Convoy does not implement and cannot ignore.
+const REFUSED: [&str; 4] = ["cc", "bcc", "archive", "skip_suppression"];
+
 type Object = Map<String, Value>;
 
 /// What a message asks for.
@@ -33,8 +37,10 @@ pub(super) struct MsysApi {
     pub(super) annotation: Annotation,
     /// `start_time` and `expires_at`, unchecked, if either is given.
     pub(super) times: Option<[String; 2]>,
-    /// The field names one of the times where it cannot be read.
-    pub(super) has_unreadable_time: bool,
+    /// `options.ip_pool`.
+    pub(super) pool: Option<String>,
+    /// Why the message must be refused. It does not quote the client's text.
+    pub(super) refusal: Option<String>,
     /// The reason for each part that is not followed. None quotes the client's text.
     ignored: Vec<String>,
 }
@@ -50,9 +56,14 @@ impl MsysApi {
         match parse(&value) {
             Ok(object) => found.read(object),
             Err(why) => {
-                found.ignored.push(why);
                 let value = decode_subject(&value) + &value;
-                found.has_unreadable_time = TIMES.iter().any(|name| value.contains(name));
+                let is_word = |name: &&str| {
+                    value.split(|c: char| !c.is_alphanumeric() && c != '_').any(|it| it == *name)
+                };
+                let is_needed = TIMES.iter().any(|name| value.contains(name))
+                    || REFUSED.iter().chain(&["ip_pool", "transactional"]).any(is_word);
+                found.refusal = is_needed.then(|| why.clone());
+                found.ignored.push(why);
             }
         }
         found
@@ -84,7 +95,14 @@ impl MsysApi {
             Some(other) => other.to_string(),
         });
         self.times = times.iter().any(|time| !time.is_empty()).then_some(times);
-        self.has_unreadable_time = TIMES.iter().any(|name| object.get(*name).is_some_and(is_set));
+        let has = |within: &Object, name: &str| within.get(name).is_some_and(is_set);
+        let misplaced = TIMES.iter().chain(&["ip_pool"]).find(|name| has(&object, name));
+        let refused = REFUSED.iter().find(|name| has(&object, name) || has(&options, name));
+        self.refusal = refused
+            .map(|name| format!("{name} is not supported"))
+            .or_else(|| misplaced.map(|name| format!("{name} must be in the options")));
+        let pool = options.remove("ip_pool").filter(is_set);
+        self.pool = pool.map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned));
         self.campaign_id = self.take(&mut object, "campaign_id");
         let metadata: Option<Object> = self.take(&mut object, "metadata");
         let tags: Vec<String> = self.take(&mut object, "tags").unwrap_or_default();
@@ -95,18 +113,6 @@ impl MsysApi {
         };
         let tags = checked(None, &tags).tags;
         self.annotation = Annotation { tags, ..checked(metadata.as_ref(), &[]) };
-        // These would decide who gets the mail, or from which address.
-        for (name, within) in [
-            ("cc", &object),
-            ("bcc", &object),
-            ("archive", &object),
-            ("skip_suppression", &options),
-            ("ip_pool", &options),
-        ] {
-            if within.get(name).is_some_and(is_set) {
-                self.ignored.push(format!("{name} is not supported"));
-            }
-        }
     }
 
     /// Takes one part out of an object. An absent part and `null` are the same.
@@ -185,14 +191,21 @@ mod tests {
     }
 
     #[test]
-    fn a_time_in_a_malformed_field_or_outside_the_options_is_noticed() {
+    fn a_part_that_decides_about_recipients_or_times_is_never_ignored() {
         for (value, expected) in [
             (r#"{"options": {"start_time": "now"},}"#, true),
             (r#"{"expires_at": "2030-01-31T08:00:00Z"}"#, true),
             (r#"{"options": {"start_time": "now"}, "metadata": {"expires_at": 1}}"#, false),
-            (r#"{"campaign_id": "a""#, false),
+            (r#"{"campaign_id": "accounts""#, false),
+            (r#"{"cc": [{"email": "a@b.example"}]}"#, true),
+            (r#"{"bcc": ["a@b.example"],}"#, true),
+            (r#"{"archive": ["a@b.example"]}"#, true),
+            (r#"{"options": {"skip_suppression": true}}"#, true),
+            (r#"{"options": {"transactional": true},}"#, true),
+            (r#"{"ip_pool": "a"}"#, true),
+            (r#"{"options": {"ip_pool": "a"}, "cc": []}"#, false),
         ] {
-            assert_eq!(read(value).has_unreadable_time, expected, "{value}");
+            assert_eq!(read(value).refusal.is_some(), expected, "{value}");
         }
     }
 
@@ -202,9 +215,6 @@ mod tests {
         for (rest, reason) in [
             (r#""options": {"transactional": "yes"}}"#, "transactional has the wrong type"),
             (r#""metadata": 1}"#, "metadata has the wrong type"),
-            (r#""bcc": ["a@b.example"]}"#, "bcc is not supported"),
-            (r#""options": {"skip_suppression": true}}"#, "skip_suppression is not supported"),
-            (r#""options": {"ip_pool": "a"}}"#, "ip_pool is not supported"),
             ("\"a\": 1}\r\nX-MSYS-API: {\"campaign_id\": \"b\"}", "only the first header is read"),
             (large.as_str(), "metadata has more than 10240 bytes"),
         ] {

@@ -152,7 +152,7 @@ struct DisabledSources {
 )]
 async fn pause_queues(caller: Caller, Input(body): Input<QueuePattern>) -> Result<Json<Switched>> {
     let request = proto::QueueRequest { pattern: body.pattern.0 };
-    Ok(switched(caller.call(Admin::pause_queue, request).await?))
+    switched(caller.call(Admin::pause_queue, request).await?)
 }
 
 /// Resume queues
@@ -165,7 +165,7 @@ async fn pause_queues(caller: Caller, Input(body): Input<QueuePattern>) -> Resul
 )]
 async fn resume_queues(caller: Caller, Input(body): Input<QueuePattern>) -> Result<Json<Switched>> {
     let request = proto::QueueRequest { pattern: body.pattern.0 };
-    Ok(switched(caller.call(Admin::resume_queue, request).await?))
+    switched(caller.call(Admin::resume_queue, request).await?)
 }
 
 /// Put queues into normal or back-off mode
@@ -179,7 +179,7 @@ async fn resume_queues(caller: Caller, Input(body): Input<QueuePattern>) -> Resu
 async fn set_queue_mode(caller: Caller, Input(body): Input<ModeChange>) -> Result<Json<Switched>> {
     let mode = proto::QueueMode::from(body.mode).into();
     let request = proto::SetQueueModeRequest { pattern: body.pattern.0, mode };
-    Ok(switched(caller.call(Admin::set_queue_mode, request).await?))
+    switched(caller.call(Admin::set_queue_mode, request).await?)
 }
 
 /// Retry queues now
@@ -207,6 +207,10 @@ async fn schedule_queues(
     let change = async move {
         let reply = client.call(Admin::schedule, request).await?;
         let proto::ScheduleReply { matching, scheduled, recipients, missing, .. } = reply;
+        convoy_admin::incomplete::check_nodes(
+            &missing,
+            &format!("{scheduled} queue(s) scheduled."),
+        )?;
         Ok(QueuesScheduled { matching, scheduled, recipients, missing: each(missing) })
     };
     backend.scans.change(&caller, "schedule", change).await
@@ -223,10 +227,10 @@ async fn schedule_queues(
 async fn pause_job(caller: Caller, Input(job): Input<JobId>) -> Result<Json<Switched>> {
     if let Some(tenant) = job.tenant {
         let request = PauseJobRequest { tenant, id: job.id.0, ..PauseJobRequest::default() };
-        return Ok(switched(caller.call(Jobs::pause, request).await?));
+        return switched(caller.call(Jobs::pause, request).await?);
     }
     let request = proto::JobRequest { id: job.id.0, tenant: None };
-    Ok(switched(caller.call(Admin::pause_job, request).await?))
+    switched(caller.call(Admin::pause_job, request).await?)
 }
 
 /// Resume a job
@@ -239,7 +243,7 @@ async fn pause_job(caller: Caller, Input(job): Input<JobId>) -> Result<Json<Swit
 )]
 async fn resume_job(caller: Caller, Input(job): Input<JobToResume>) -> Result<Json<Switched>> {
     let request = proto::JobRequest { id: job.id.0, tenant: job.tenant };
-    Ok(switched(caller.call(Admin::resume_job, request).await?))
+    switched(caller.call(Admin::resume_job, request).await?)
 }
 
 /// Pause a tenant's queued mail
@@ -257,7 +261,7 @@ async fn pause_tenant_delivery(
     Segments(named): Segments<Named>,
 ) -> Result<Json<Switched>> {
     let request = proto::TenantRequest { name: named.name };
-    Ok(switched(caller.call(Admin::pause_tenant, request).await?))
+    switched(caller.call(Admin::pause_tenant, request).await?)
 }
 
 /// Resume a tenant's queued mail
@@ -273,7 +277,7 @@ async fn resume_tenant_delivery(
     Segments(named): Segments<Named>,
 ) -> Result<Json<Switched>> {
     let request = proto::TenantRequest { name: named.name };
-    Ok(switched(caller.call(Admin::resume_tenant, request).await?))
+    switched(caller.call(Admin::resume_tenant, request).await?)
 }
 
 /// Stop queues from using a source address
@@ -293,7 +297,7 @@ async fn disable_source(
         pattern: body.pattern.0,
         reenable_after_ms: body.reenable_after_seconds.map_or(0, |s| s.get().saturating_mul(1000)),
     };
-    Ok(switched(caller.call(Admin::disable_source, request).await?))
+    switched(caller.call(Admin::disable_source, request).await?)
 }
 
 /// Let queues use a source address again
@@ -309,7 +313,7 @@ async fn enable_source(
     Input(body): Input<SourceToEnable>,
 ) -> Result<Json<Switched>> {
     let request = proto::EnableSourceRequest { source: body.source.0, pattern: body.pattern.0 };
-    Ok(switched(caller.call(Admin::enable_source, request).await?))
+    switched(caller.call(Admin::enable_source, request).await?)
 }
 
 /// List the disabled source addresses

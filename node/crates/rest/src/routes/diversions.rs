@@ -58,7 +58,7 @@ async fn set_diversion(
 ) -> Result<Json<Switched>> {
     let (pool, domain, enabled) = (body.pool.0, body.domain.0, body.enabled);
     let request = admin::SetDiversionRequest { pool, domain, enabled };
-    Ok(switched(caller.call(Admin::set_diversion, request).await?))
+    switched(caller.call(Admin::set_diversion, request).await?)
 }
 
 impl From<objects::Diversion> for Diversion {

@@ -105,6 +105,9 @@ async fn erase(caller: Caller, Input(new): Input<NewErasure>) -> Result<Json<Era
         })
     })?;
     let EraseReply { findings, unfinished, out_of_reach, causes } = reply?;
+    if !unfinished.is_empty() && !new.dry_run {
+        return Err(Status::unavailable("the erasure is incomplete: repeat the request").into());
+    }
     let found = findings.unwrap_or_default();
     Ok(Json(Erasure {
         queued_recipients: found.queued_recipients,

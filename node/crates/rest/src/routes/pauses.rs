@@ -100,19 +100,19 @@ async fn add_pause(caller: Caller, Input(body): Input<NewPause>) -> Result<Json<
     let target = match (body.kind, body.tenant) {
         (PauseKind::Job, Some(tenant)) => {
             let request = PauseJobRequest { tenant, id: name, reason, duration_ms };
-            return Ok(switched(caller.call(Jobs::pause, request).await?));
+            return switched(caller.call(Jobs::pause, request).await?);
         }
         (_, Some(_)) => return Err(Error::invalid("only the pause of a job can have a `tenant`")),
         (PauseKind::User, None) => {
             let request = PauseUserRequest { name, reason, duration_ms };
-            return Ok(switched(caller.call(Senders::pause_user, request).await?));
+            return switched(caller.call(Senders::pause_user, request).await?);
         }
         (PauseKind::Queue, None) => PauseTarget::Queue,
         (PauseKind::Job, None) => PauseTarget::Job,
         (PauseKind::Tenant, None) => PauseTarget::Tenant,
     };
     let request = proto::PauseRequest { target: target.into(), name, reason, duration_ms };
-    Ok(switched(caller.call(Admin::pause, request).await?))
+    switched(caller.call(Admin::pause, request).await?)
 }
 
 impl From<objects::Pause> for Pause {

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use convoy_admin::calls::Admin;
+use convoy_admin::incomplete::check_nodes;
 use convoy_proto::admin as proto;
 use convoy_proto::admin::ListAction;
 use convoy_proto::admin::list_item::Item;
@@ -314,6 +315,7 @@ async fn delete_recipients(
         let mut reports = client.call(call, request).await?;
         while let Some(report) = reports.next().await.transpose()? {
             if report.finished {
+                check_nodes(&report.missing, &format!("{} recipient(s) deleted.", report.deleted))?;
                 return Ok(RecipientsDeleted::from(report));
             }
         }
@@ -333,6 +335,13 @@ async fn change(
         let mut items = client.call(Admin::list, request).await?;
         while let Some(item) = items.next().await.transpose()? {
             if let Some(Item::Done(done)) = item.item {
+                let changed = format!("{} recipient(s) changed.", done.recipients);
+                check_nodes(&done.missing, &changed)?;
+                if done.in_work > 0 {
+                    let text =
+                        format!("{changed} {} are in flight: repeat the request.", done.in_work);
+                    return Err(tonic::Status::unavailable(text).into());
+                }
                 return Ok(RecipientsChanged::from(done));
             }
         }

@@ -270,6 +270,10 @@ async fn control(
     let request = ControlRequest { mail: Some(choice.of(caller)?), action: action.into() };
     let ControlReply { changed, paused, cancelled, in_flight, running, incomplete } =
         caller.call(Jobs::control, request).await?;
+    if incomplete {
+        let text = "not every node has confirmed the change: repeat the request";
+        return Err(tonic::Status::unavailable(text).into());
+    }
     Ok(Json(MailChanged {
         changed,
         paused,

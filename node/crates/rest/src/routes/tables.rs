@@ -104,14 +104,15 @@ pub(super) struct Switched {
     changed: bool,
     /// After resuming: the other patterns that still restrict some of the queues.
     still_held_by: Vec<String>,
-    /// After pausing: the nodes that have not confirmed the pause, and so may still be sending.
+    /// Empty: a pause that a node has not confirmed gets status 503.
     unconfirmed: Vec<MissingNode>,
     /// After changing a mode or a source address: the shared queues that were changed too, because
     /// they hold the domain's mail.
     shared_queues: Vec<String>,
 }
 
-pub(super) fn switched(reply: proto::SwitchReply) -> Json<Switched> {
+pub(super) fn switched(reply: proto::SwitchReply) -> crate::error::Result<Json<Switched>> {
+    convoy_admin::incomplete::check_switch(&reply)?;
     let proto::SwitchReply { changed, still_held_by, unconfirmed, shared_queues } = reply;
-    Json(Switched { changed, still_held_by, unconfirmed: each(unconfirmed), shared_queues })
+    Ok(Json(Switched { changed, still_held_by, unconfirmed: each(unconfirmed), shared_queues }))
 }

@@ -249,7 +249,7 @@ async fn pause_user_delivery(
     Segments(named): Segments<Named>,
 ) -> Result<Json<Switched>> {
     let request = PauseUserRequest { name: named.name, ..PauseUserRequest::default() };
-    Ok(switched(caller.call(Senders::pause_user, request).await?))
+    switched(caller.call(Senders::pause_user, request).await?)
 }
 
 /// Resume the delivery of a user's mail
@@ -264,7 +264,7 @@ async fn resume_user_delivery(
     caller: Caller,
     Segments(named): Segments<Named>,
 ) -> Result<Json<Switched>> {
-    Ok(switched(caller.call(Senders::resume_user, named.get()).await?))
+    switched(caller.call(Senders::resume_user, named.get()).await?)
 }
 
 fn versioned(reply: proto::UserReply) -> Versioned<User> {

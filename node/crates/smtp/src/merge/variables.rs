@@ -27,7 +27,7 @@ const USAGE: CommandError = CommandError::Usage("syntax: XDFN name=value name=\"
 const BAD_PARTS: CommandError = CommandError::Usage("*parts is a list like 1,3 or 1-3");
 
 /// The variables of one recipient.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Variables {
     /// The values, keyed by lower-case name.
     values: BTreeMap<String, String>,

@@ -19,10 +19,14 @@ pub enum MessageOrBatch {
     Each(Box<Batch>),
 }
 
-/// Applies VERP if the client (`VERP`) or its source asks for it. The null sender is left
-/// unchanged, as is a return path that would get too long.
+/// Drops repeated recipients, and applies VERP if the client (`VERP`) or its source asks for it.
+/// The null sender is left unchanged, as is a return path that would get too long.
 #[must_use]
 pub fn apply_verp(mut incoming: Box<Incoming>) -> MessageOrBatch {
+    if incoming.recipients.len() > 1 {
+        let mut named = std::collections::HashSet::new();
+        incoming.recipients.retain(|rcpt| named.insert(rcpt.address.mailbox()));
+    }
     let is_asked = incoming.mail.verp || incoming.settings.verp_default;
     let ReversePath::Address(sender) = &incoming.mail.path else {
         return MessageOrBatch::Whole(incoming);

@@ -151,7 +151,17 @@ impl Server {
     /// Submits a completely received merge, or rejects it if a part is missing.
     fn complete_merge(&mut self, now: Instant, merge: Merge) {
         let Merge { greeting, mail, content, verp: _, next: _ } = merge;
-        let Content { recipients, parts, held_bytes: _ } = content.unwrap_or_default();
+        let Content { mut recipients, parts, held_bytes: _ } = content.unwrap_or_default();
+        // An address gets a second message only with other values.
+        let mut named = std::collections::HashSet::new();
+        let is_first: Vec<bool> = recipients
+            .iter()
+            .map(|it| {
+                named.insert((it.rcpt.address.mailbox(), it.sender.to_string(), &it.variables))
+            })
+            .collect();
+        let mut is_first = is_first.into_iter();
+        recipients.retain(|_| is_first.next() == Some(true));
         let batch = Batch {
             greeting: greeting.clone(),
             settings: Arc::clone(self.settings()),

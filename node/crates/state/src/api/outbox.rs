@@ -2,7 +2,9 @@
 //! collector has not stored yet), and proposals to the accounting Raft group.
 
 use bytes::Bytes;
+use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
+use convoy_proto::accounting::PipeChunk;
 use futures_util::future::BoxFuture;
 
 use super::delivery::ReportError;
@@ -53,6 +55,15 @@ pub trait Propose: Send + Sync + 'static {
 
     /// Proposes an entry; resolves with its index when it is committed and applied on this node.
     fn propose(&self, group: GroupId, payload: Bytes) -> BoxFuture<'_, Result<u64, ReportError>>;
+
+    /// The first chunks after a place in the queue of an accounting pipe. None if the state cannot
+    /// be read.
+    fn pipe_chunks(&self, id: u64, after: crate::pipes::Place) -> BoxFuture<'_, Vec<PipeChunk>>;
+
+    /// Since when the oldest event has waited for a webhook that reads the history.
+    fn webhooks_wait_since(&self) -> Option<Timestamp> {
+        None
+    }
 
     /// Whether this node uses the active version of the shared configuration, if there is one.
     fn has_active_configuration(&self) -> bool {

@@ -19,7 +19,7 @@ use convoy_proto::objects::{
 use prost::Message as _;
 
 use self::row::{Entries, Item, Rules};
-pub use self::row::{has_expired, is_learned};
+pub use self::row::{has_expired, is_learned, is_opt_out};
 use super::directory::Directory;
 use super::model::BadRow;
 use crate::machine::{CommandResult, MachineError, Row, Table, View};
@@ -269,8 +269,13 @@ pub fn preview(
     let (mut rows, mut changed) = (BTreeMap::new(), 0);
     for entry in add {
         let protects = directory.tenant_options(&entry.tenant).protect_learned_entries;
-        let rules =
-            Rules { keep_stronger, is_tenant: edit.by_tenant, protects, ..Rules::default() };
+        let rules = Rules {
+            keep_stronger,
+            is_tenant: edit.by_tenant,
+            protects,
+            keeps_opt_outs: true,
+            ..Rules::default()
+        };
         let key = key(&entry.tenant, &entry.address);
         let mut row: Entries = match rows.remove(&key) {
             Some(row) => row,

@@ -3,8 +3,9 @@
 use std::ops::Bound;
 use std::sync::{Arc, LazyLock};
 
+use convoy_base::clock::Timestamp;
 use convoy_proto::webhooks::webhook_change::Edit;
-use convoy_proto::webhooks::{StoredWebhook, Webhook};
+use convoy_proto::webhooks::{StoredWebhook, Webhook, WebhookStatus};
 
 use super::directory::{Directory, Webhooks};
 
@@ -22,6 +23,13 @@ pub fn key(tenant: &str, name: &str) -> String {
 pub fn value(stored: &StoredWebhook) -> &Webhook {
     static EMPTY: LazyLock<Webhook> = LazyLock::new(Webhook::default);
     stored.webhook.as_ref().unwrap_or(&EMPTY)
+}
+
+/// The time of the oldest event that is skipped or in the backlog.
+#[must_use]
+pub fn waits_since(status: &WebhookStatus) -> Option<Timestamp> {
+    let skipped = status.skipped_events.first().map(|event| event.at);
+    skipped.or((status.waiting > 0).then_some(status.waiting_since)).map(Timestamp)
 }
 
 /// The [`key`] of a stored webhook.

@@ -54,7 +54,11 @@ impl QueuePattern {
     ///
     /// As for [`Self::parse`].
     pub fn parse_idn(text: &str) -> Result<Self, InvalidPattern> {
-        let typed = Self::parse(text)?;
+        let mut typed = Self::parse(text)?;
+        // A name may be written as in a zone file.
+        if typed.domain.len() > 1 && typed.domain.ends_with('.') {
+            typed.domain.pop();
+        }
         if typed.domain.is_ascii() {
             return Ok(typed);
         }

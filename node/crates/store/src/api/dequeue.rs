@@ -9,6 +9,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_message::Record;
+use convoy_proto::accounting::PipeChunk;
 use convoy_proto::delays::DelayReport;
 use convoy_state::api::{DeliverySource, LanePage, Outbox, Propose, ReportError};
 use convoy_state::codec;
@@ -17,11 +18,13 @@ use convoy_state::command::{Draft, ENTRY_ROWS, Proposal};
 use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::machine::MachineError;
 use convoy_state::meta::model::Cluster;
+use convoy_state::meta::webhooks;
 use convoy_state::model::{
     AttemptReport, BatchDelay, BodyFault, Due, DueCursor, Excerpt, LoadedMessage, Operation,
     OutboxPosition, OutboxRow, PauseRules, Stored, Submission, Target, Wake,
 };
 use convoy_state::partition::keys::DueRange;
+use convoy_state::pipes;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -375,6 +378,16 @@ impl Outbox for Queue {
 }
 
 impl Propose for Queue {
+    fn pipe_chunks(&self, id: u64, after: pipes::Place) -> BoxFuture<'_, Vec<PipeChunk>> {
+        Box::pin(self.read(GroupId::ACCOUNTING, move |state| pipes::read(state.view(), id, after)))
+    }
+
+    fn webhooks_wait_since(&self) -> Option<Timestamp> {
+        let all = self.meta.cluster.borrow().directory.all_webhooks();
+        let enabled = all.iter().filter(|it| !webhooks::value(it).disabled);
+        enabled.filter_map(|it| webhooks::waits_since(webhooks::value(it).status.as_ref()?)).min()
+    }
+
     fn has_active_configuration(&self) -> bool {
         let cluster = self.meta.cluster.borrow();
         let versions = cluster.configuration.as_ref().zip(cluster.members.get(&self.node));

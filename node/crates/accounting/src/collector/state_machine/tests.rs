@@ -431,36 +431,3 @@ fn checkpoint_of_another_log_does_not_suppress_rows() {
     assert_eq!(second, b"type,rcpt\r\nd,a1@b\r\n");
     assert_eq!(files.len(), 2);
 }
-
-#[test]
-fn only_the_proposing_process_feeds_its_pipes() {
-    let mut pipe = file("", "d", "");
-    pipe.command = vec!["program".into()];
-    let row = |index| {
-        let record = codec::record(&Record::new(RecordType::Delivery, Timestamp(0)));
-        let rows = vec![wire::Row { position: Some(wire::Position { index, n: 0 }), record }];
-        wire::Batch { partition: 2, previous: None, rows }
-    };
-    let check = |proposer, expected: usize| {
-        let mut replica = Replica::new(1);
-        let entry = wire::Entry {
-            proposer,
-            layout: Some(wire::Layout { files: vec![pipe.clone()], ..Default::default() }),
-            batches: vec![row(1)],
-            ..wire::Entry::default()
-        };
-        let committed = CommittedEntry {
-            group: GroupId::ACCOUNTING,
-            index: 1,
-            term: 1,
-            format: 1,
-            payload: entry.encode_to_vec().into(),
-            bodies: Vec::new(),
-        };
-        replica.machine.apply(&committed, &mut replica.state).unwrap();
-        assert_eq!(replica.machine.pipe_rows.len(), expected);
-        assert!(replica.files().is_empty());
-    };
-    check(7, 1);
-    check(8, 0);
-}

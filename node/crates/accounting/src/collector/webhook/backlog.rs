@@ -42,6 +42,7 @@ pub(super) struct Backlog {
 #[derive(Debug)]
 struct Waiting {
     name: String,
+    bytes: u64,
     /// How often the batch was rejected, and when it may be retried.
     rejected: Option<(u32, Instant)>,
     /// What is left of the batch, once an attempt has failed.
@@ -49,13 +50,13 @@ struct Waiting {
 }
 
 impl Backlog {
-    /// Replaces the list of batches, keeping the retry state of those that remain.
-    pub(super) fn replace(&mut self, names: Vec<String>, now: Instant) {
+    /// Replaces the list of batches and their sizes, keeping the retry state of those that remain.
+    pub(super) fn replace(&mut self, names: Vec<(String, u64)>, now: Instant) {
         let known = self.batches.drain(..).filter(|it| it.rejected.is_some() || it.parts.is_some());
         let mut known: HashMap<_, _> = known.map(|it| (it.name, (it.rejected, it.parts))).collect();
-        let waiting = |name: String| {
+        let waiting = |(name, bytes): (String, u64)| {
             let (rejected, parts) = known.remove(&name).unwrap_or_default();
-            Waiting { name, rejected, parts }
+            Waiting { name, bytes, rejected, parts }
         };
         self.batches = names.into_iter().map(waiting).collect();
         self.listed_at = Some(now);
@@ -98,6 +99,15 @@ impl Backlog {
     /// Whether any pending batch has been rejected.
     pub(super) fn has_rejected(&self) -> bool {
         self.batches.iter().any(|batch| batch.rejected.is_some())
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.batches.iter().map(|batch| batch.bytes).sum()
+    }
+
+    /// The batch to drop, if the batches are larger than `max_bytes`.
+    pub(super) fn excess(&self, max_bytes: u64) -> Option<String> {
+        self.batches.first().filter(|_| self.bytes() > max_bytes).map(|batch| batch.name.clone())
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -143,19 +153,20 @@ mod tests {
     #[test]
     fn only_a_long_backlog_delays_the_next_listing() {
         let (mut backlog, now) = (Backlog::default(), monotonic());
-        backlog.replace((0..999).map(|n| n.to_string()).collect(), now);
+        backlog.replace((0..999).map(|n| (n.to_string(), 1)).collect(), now);
         assert!(backlog.may_list(now));
-        backlog.replace((0..86_400).map(|n| n.to_string()).collect(), now);
+        backlog.replace((0..86_400).map(|n| (n.to_string(), 1)).collect(), now);
         assert!(!backlog.may_list(now + seconds(85)) && backlog.may_list(now + seconds(86)));
     }
 
     #[test]
     fn rejected_batch_is_overtaken_and_retried_later() {
         let now = monotonic();
-        let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        let names = |all: &[&str]| all.iter().map(|it| ((*it).to_owned(), 10)).collect();
         let mut backlog = Backlog::default();
         assert_eq!(backlog.next(now), None);
         backlog.replace(names(&["a", "b"]), now);
+        assert_eq!((backlog.excess(20), backlog.excess(19)), (None, Some("a".to_owned())));
         assert_eq!(backlog.next(now), Some("a"));
         assert_eq!(backlog.defer("a", now, LONGEST), seconds(5));
         assert_eq!(backlog.next(now), Some("b"));

@@ -17,9 +17,10 @@ use tracing::{error, info};
 
 use super::backlog::{Backlog, may_overtake, pause};
 use super::parts::{Capacity, Parts, Records};
+use crate::collector::layout::max_backlog_bytes;
 use crate::collector::status::{CollectorRequest, SharedState};
 use crate::files::checkpoint::MISMATCH;
-use crate::files::disk::SystemDisk;
+use crate::files::disk::{Disk as _, SystemDisk};
 use crate::files::integrity;
 use crate::files::webhook_batches::PendingBatches;
 use crate::wire;
@@ -81,6 +82,10 @@ pub struct WebhookResponse {
 pub struct WebhookStats {
     /// Number of finished batches that have not been posted yet.
     pub waiting: u64,
+    /// Their size, and the size at which the oldest are dropped.
+    pub backlog: convoy_proto::admin::Backlog,
+    /// When a batch was last dropped.
+    pub dropped_at: Option<Timestamp>,
     /// Number of batches accepted since this node started posting.
     pub posted: u64,
     /// When the web server last accepted a batch.
@@ -156,17 +161,36 @@ impl Poster {
         let pending = self.pending_batches();
         if pending != *listed && backlog.may_list(monotonic()) {
             match self.list(pending.clone()).await {
-                Ok(names) => backlog.replace(names, monotonic()),
+                Ok((names, max_bytes)) => {
+                    backlog.replace(names, monotonic());
+                    self.stats.lock().backlog.max_bytes = max_bytes;
+                }
                 Err(e) => return error!("cannot list the webhook batches of {}: {e}", self.path),
             }
             *listed = pending;
         }
-        self.stats.lock().waiting = backlog.len();
+        let max_bytes = self.stats.lock().backlog.max_bytes;
+        while let Some(name) = backlog.excess(max_bytes) {
+            error!("dropping {name}: more than {max_bytes} bytes wait for the webhook");
+            self.forget(&name, backlog).await;
+            self.stats.lock().dropped_at = Some(Timestamp::now());
+        }
+        let mut stats = self.stats.lock();
+        (stats.waiting, stats.backlog.bytes) = (backlog.len(), backlog.bytes());
     }
 
-    async fn list(&self, pending: Option<PendingBatches>) -> io::Result<Vec<String>> {
-        let Some(pending) = pending else { return Ok(Vec::new()) };
-        self.on_disk(move || pending.list(&SystemDisk)).await
+    /// The batches with their sizes, and the size limit.
+    async fn list(&self, pending: Option<PendingBatches>) -> io::Result<(Vec<(String, u64)>, u64)> {
+        let Some(pending) = pending else { return Ok((Vec::new(), u64::MAX)) };
+        self.on_disk(move || {
+            let sized = |name: String| {
+                let bytes = SystemDisk.length(&pending.directory().join(&name))?;
+                Ok((name, bytes.unwrap_or(0)))
+            };
+            let names = pending.list(&SystemDisk)?.into_iter().map(sized);
+            Ok((names.collect::<io::Result<_>>()?, max_backlog_bytes(pending.directory())))
+        })
+        .await
     }
 
     /// Runs file I/O on another thread. The watchdog lists it until the disk answers, even if this
@@ -253,9 +277,16 @@ impl Poster {
         stats.posted_at = Some(Timestamp::now());
     }
 
-    /// Removes a posted batch on all replicas by committing a log entry. This node does not post
-    /// the batch again while it remains the collector.
     async fn remove(&self, name: &str, backlog: &mut Backlog) {
+        self.forget(name, backlog).await;
+        if !backlog.has_rejected() && self.stats.lock().failing.take().is_some() {
+            info!("the webhook of {} is accepting all batches again", self.path);
+        }
+    }
+
+    /// Removes a batch on all replicas by committing a log entry. This node does not post
+    /// the batch again while it remains the collector.
+    async fn forget(&self, name: &str, backlog: &mut Backlog) {
         loop {
             let posted = wire::Posted { path: self.path.clone(), name: name.to_owned() };
             let (answer, answered) = oneshot::channel();
@@ -269,9 +300,6 @@ impl Poster {
             sleep(POLL_INTERVAL).await;
         }
         backlog.remove(name);
-        if !backlog.has_rejected() && self.stats.lock().failing.take().is_some() {
-            info!("the webhook of {} is accepting all batches again", self.path);
-        }
     }
 
     fn failed(&self, why: &str, waits: &str, pause: Duration) {

@@ -1,5 +1,7 @@
 //! The `SuppressionEntries` service: imports with an id, and the selection of entries.
 
+use convoy_state::meta::suppression::is_opt_out;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -130,16 +132,20 @@ impl Service {
             if let Some(provider) = &provider {
                 reply.unresolved += provider.retain(&self.ports, &mut page.entries).await;
             }
-            let (remove, protected) = removable(&page, protects);
+            let is_named = !filter.source.is_empty() || !filter.import_id.is_empty();
+            let (by_source, protected) = removable(&page, protects, is_named);
             reply.protected += protected;
-            reply.removed += if dry_run || remove.is_empty() {
-                remove.len() as u64
-            } else {
-                let change = Some(SuppressionChange { remove, ..SuppressionChange::default() });
-                let remove_only = Some(filter.clone());
-                let edit = SuppressionEdit { change, remove_only, by_tenant, ..Default::default() };
-                self.propose(edit).await?
-            };
+            for (source, remove) in by_source {
+                reply.removed += if dry_run {
+                    remove.len() as u64
+                } else {
+                    let change = Some(SuppressionChange { remove, ..SuppressionChange::default() });
+                    let remove_only = Some(EntryFilter { source, ..filter.clone() });
+                    let edit =
+                        SuppressionEdit { change, remove_only, by_tenant, ..Default::default() };
+                    self.propose(edit).await?
+                };
+            }
             after = page.next_page_token;
             if after.is_empty() || monotonic() >= deadline {
                 return Ok(RemoveEntriesReply { next_page_token: tokens.encode(&after), ..reply });
@@ -168,17 +174,25 @@ fn domain_key(text: &str) -> Result<String, Status> {
     Ok(domain::bare(&name).to_owned())
 }
 
-/// The address of each entry that the caller may remove, and the number of the other entries.
-fn removable(page: &SelectedEntries, protects: bool) -> (Vec<SuppressionKey>, u64) {
-    let entries = page.entries.iter().filter_map(|selected| selected.entry.as_ref());
-    let keys: Vec<_> = entries
-        .filter(|entry| !(protects && is_learned(entry)))
-        .map(|entry| SuppressionKey {
-            tenant: entry.tenant.clone(),
-            address: entry.address.clone(),
-        })
-        .collect();
-    let protected = (page.entries.len() - keys.len()) as u64;
+/// The addresses of the entries to remove by their source, and the number of entries that the
+/// caller may not remove. Those who have asked for no mail stay, unless the source `is_named`.
+fn removable(
+    page: &SelectedEntries,
+    protects: bool,
+    is_named: bool,
+) -> (BTreeMap<String, Vec<SuppressionKey>>, u64) {
+    let (mut keys, mut protected) = (BTreeMap::<_, Vec<_>>::new(), 0);
+    for selected in &page.entries {
+        let Some(entry) = &selected.entry else { continue };
+        let is_imported =
+            entry.source == "import" || !selected.import_id.is_empty() && entry.source != "bounce";
+        if protects && is_learned(entry) {
+            protected += 1;
+        } else if is_named || !(is_opt_out(entry) || is_imported) {
+            let (tenant, address) = (entry.tenant.clone(), entry.address.clone());
+            keys.entry(entry.source.clone()).or_default().push(SuppressionKey { tenant, address });
+        }
+    }
     (keys, protected)
 }
 

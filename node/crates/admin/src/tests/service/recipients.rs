@@ -52,8 +52,7 @@ async fn reroute_skips_recipients_in_flight_or_already_on_the_target() {
         filter: of_queue(queue),
         action: proto::ListAction::Reroute.into(),
         vmta: to.into(),
-        priority: None,
-        max_items: 0,
+        ..proto::ListRequest::default()
     };
     // One of each message's three recipients already uses vm1. The first message is in flight.
     let (rows, done) = node.list(request("*/*", "vm1")).await;

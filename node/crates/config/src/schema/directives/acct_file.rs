@@ -15,7 +15,8 @@ pub(super) const TABLE: &[Directive] = &[
             "Record types that are written to this file, by short or long name: d delivery, b \
              bounce, t transient, tq transient-queue, r receipt, rb remote-bounce, rs \
              remote-status, f feedback-loop. If the directive is repeated, all its types are \
-             written.",
+             written. Without it, rb is added if there is a bounce processor, and f if there is a \
+             feedback loop processor.",
         ),
     Directive::new("record-fields", ACCT_FILE, &[Arg::required("TYPE FIELDS", Kind::RecordFields)])
         .repeated()
@@ -47,9 +48,8 @@ pub(super) const TABLE: &[Directive] = &[
         .example("delete-after 60d")
         .doc(
             "Delete finished files when they reach this age, counted in whole days. This directive \
-             has an effect only if move-to is not set. It also applies to webhook batches that \
-             have not been posted, so records are lost if the webhook's server accepts nothing for \
-             this long.",
+             has an effect only if move-to is not set. Webhook batches that have not been \
+             posted are deleted by age only if this directive is written.",
         ),
     Directive::new("sync", ACCT_FILE, BOOLEAN).default("no").example("sync no").doc(
         "Flush the file to disk regularly. Convoy loses no records with either setting, because \
@@ -93,7 +93,7 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     Directive::new("write-timeout", ACCT_FILE, TIME).default("1m").example("write-timeout 1m").doc(
         "How long a program that receives records through a pipe may take to read them. If \
-             the program takes longer, Convoy stops and restarts it.",
+             the program takes longer, Convoy restarts it and passes them again.",
     ),
     Directive::new("retry-interval", ACCT_FILE, TIME)
         .default("5m")

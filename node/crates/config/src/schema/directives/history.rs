@@ -19,7 +19,9 @@ pub(super) const TABLE: &[Directive] = &[
         .example("history-max-age 30d")
         .doc(
             "How long the history keeps a record, at least 1s. A record may stay a sixteenth of \
-             this time longer, plus the length of any outage of the cluster.",
+             this time longer, plus the length of any outage of the cluster. Unless this directive \
+             is written, the history also keeps everything from the oldest record that waits for \
+             an enabled webhook.",
         ),
     Directive::new("history-max-size", GLOBAL, SIZE)
         .since("convoy 0.2")

@@ -1,6 +1,6 @@
 //! Top-level directives for the webhooks that `mtactl webhook` and the REST API manage.
 
-use super::shorthand::{FILE, GLOBAL, TIME};
+use super::shorthand::{FILE, GLOBAL, TIME_OR_NEVER};
 use crate::schema::directive::{Arg, Directive, Kind};
 
 const EVENTS: &[Arg] = &[Arg::required("N", Kind::Integer { min: 1, max: 100_000_000 })];
@@ -32,13 +32,13 @@ pub(super) const TABLE: &[Directive] = &[
             "The most records that may wait for one endpoint of mtactl webhook. Beyond it, the \
              oldest are dropped and counted.",
         ),
-    Directive::new("webhook-max-backlog-age", GLOBAL, TIME)
-        .default("3d")
+    Directive::new("webhook-max-backlog-age", GLOBAL, TIME_OR_NEVER)
+        .default("never")
         .since("convoy 0.3")
         .example("webhook-max-backlog-age 8h")
         .doc(
             "How long a record may wait for an endpoint of mtactl webhook, at least 1s. A batch is \
              dropped and counted when all of its records are older. Records wait in the message \
-             history, so history-max-age and history-max-size limit the backlog too.",
+             history, so history-max-size and a written history-max-age limit the backlog too.",
         ),
 ];

@@ -112,8 +112,13 @@ fn erase_suppression(
         item.entry.reason.clear();
     }
     if let Some(earlier) = stored_entries(changes, &new_key, EARLIEST)? {
-        let rules =
-            Rules { keep_stronger: true, is_tenant: false, protects: true, keeps_covered: true };
+        let rules = Rules {
+            keep_stronger: true,
+            is_tenant: false,
+            protects: true,
+            keeps_covered: true,
+            ..Rules::default()
+        };
         for item in earlier.active {
             entries.add(item, rules, EARLIEST);
         }

@@ -227,7 +227,12 @@ impl<'a> Editor<'a> {
             secrets: hash_secrets(cluster),
             changes,
             now: Timestamp(at.proposed_at),
-            rules: Rules { keep_stronger, keeps_covered, ..Rules::default() },
+            rules: Rules {
+                keep_stronger,
+                keeps_covered,
+                keeps_opt_outs: cluster.level >= 7,
+                ..Rules::default()
+            },
             takes_domains: Feature::SuppressionDomains.is_enabled_at(cluster.level),
             import_id: String::new(),
             remove_only: None,

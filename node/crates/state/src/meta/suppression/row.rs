@@ -56,6 +56,8 @@ pub(crate) struct Rules {
     pub(crate) protects: bool,
     /// The cluster's format has covered entries.
     pub(crate) keeps_covered: bool,
+    /// From format 7 on, only an entry of the same source replaces an unsubscribe or a complaint.
+    pub(crate) keeps_opt_outs: bool,
 }
 
 impl Rules {
@@ -109,7 +111,17 @@ impl Entries {
 
     /// Adds an entry, and returns whether that changed the active ones.
     pub(crate) fn add(&mut self, mut new: Item, rules: Rules, now: Timestamp) -> bool {
-        let is_replaced = |old: &Item| !rules.keep_stronger && rules.may_remove(old);
+        // A backup has no import ids, so its entries must not become copies of the imported ones.
+        let is_restored = rules.keeps_opt_outs && rules.keep_stronger && new.import_id.is_empty();
+        let is_copy = |old: &Item| !old.import_id.is_empty() && old.entry == new.entry;
+        if is_restored && self.active.iter().chain(&self.covered).any(is_copy) {
+            return false;
+        }
+        let source = new.entry.source.clone();
+        let stays = |old: &Item| {
+            rules.keeps_opt_outs && is_opt_out(&old.entry) && old.entry.source != source
+        };
+        let is_replaced = |old: &Item| !rules.keep_stronger && rules.may_remove(old) && !stays(old);
         let mut replaceable = self.active.iter().filter(|old| is_replaced(old));
         let is_repeated = replaceable.next().is_some_and(|old| is_same(&old.entry, &new.entry))
             && replaceable.next().is_none();
@@ -127,10 +139,12 @@ impl Entries {
             displaced.extend(self.active.extract_if(.., |old| rules.supersedes(&new, old)));
         }
         displaced.retain(|old| !old.has_origin_of(&new));
+        let mut uncovered = Vec::new();
         // Undoing an import restores what it replaced. Any other replacement is final.
         if !rules.keep_stronger && new.import_id.is_empty() {
             displaced.retain(|old| new.covers(old));
-            self.covered.retain(|old| new.covers(old));
+            // An unsubscribe or complaint that is no longer covered takes effect again.
+            uncovered.extend(self.covered.extract_if(.., |old| !new.covers(old)).filter(stays));
         }
         if is_active {
             self.active.push(new);
@@ -139,6 +153,9 @@ impl Entries {
             displaced.push(new);
         }
         displaced.into_iter().for_each(|item| self.cover(item, rules));
+        for item in uncovered {
+            self.add(item, Rules { keep_stronger: true, ..rules }, now);
+        }
         is_changed
     }
 
@@ -183,6 +200,12 @@ fn is_same(old: &Suppression, new: &Suppression) -> bool {
 #[must_use]
 pub fn is_learned(entry: &Suppression) -> bool {
     matches!(entry.source.as_str(), "bounce" | "complaint" | "unsubscribe")
+}
+
+/// Whether an entry says that the recipient wants no mail.
+#[must_use]
+pub fn is_opt_out(entry: &Suppression) -> bool {
+    matches!(entry.source.as_str(), "complaint" | "unsubscribe")
 }
 
 /// Whether an entry has expired.
