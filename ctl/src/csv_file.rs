@@ -201,21 +201,24 @@ fn repaired(row: &str, separator: char) -> (Cow<'_, str>, bool) {
     )
 }
 
-/// Splits a row at one of [`SEPARATORS`]. Returns false if a quote stays open, in which case it is
-/// an ordinary character.
-pub(crate) fn split(row: &str, separator: char, cells: &mut ByteRecord) -> bool {
-    thread_local! {
-            // Building a reader takes much longer than reading a row.
-            static READERS: RefCell<[csv::Reader<Cursor<Vec<u8>>>; 4]> = RefCell::new(SEPARATORS.map(|it| {
-                let mut builder = csv::ReaderBuilder::new();
-                builder.has_headers(false).flexible(true).delimiter(it as u8);
+fn reader(separator: char) -> csv::Reader<Cursor<Vec<u8>>> {
+    let mut builder = csv::ReaderBuilder::new();
+    builder.has_headers(false).flexible(true).delimiter(separator as u8);
     // UTF-8 never has this byte, so the text is one row.
     let mut reader = builder.terminator(csv::Terminator::Any(0xff)).from_reader(Cursor::default());
     // This uses up the first row, which a reader keeps as its header.
     let _empty = reader.read_byte_record(&mut ByteRecord::new());
     reader
-            }));
-        }
+}
+
+/// Splits a row at one of [`SEPARATORS`]. Returns false if a quote stays open, in which case it is
+/// an ordinary character.
+pub(crate) fn split(row: &str, separator: char, cells: &mut ByteRecord) -> bool {
+    thread_local! {
+        // Building a reader takes much longer than reading a row.
+        static READERS: RefCell<[csv::Reader<Cursor<Vec<u8>>>; 4]> =
+            RefCell::new(SEPARATORS.map(reader));
+    }
     let (text, is_open) = repaired(row, separator);
     let read = READERS.with_borrow_mut(|readers| {
         let reader = &mut readers[SEPARATORS.iter().position(|it| *it == separator).unwrap_or(0)];

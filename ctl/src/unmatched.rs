@@ -18,6 +18,7 @@ use self::nearest::Mismatch;
 use crate::cli::names::{Kind, Name};
 use crate::cli::{Cli, Command};
 use crate::client::{Target, open};
+use crate::commands::queues::pause::options::Set;
 use crate::dispatch;
 use crate::error::Error;
 use crate::format::plain;
@@ -37,6 +38,19 @@ pub(crate) async fn run(mut cli: Cli, output: &mut Output) -> Result<(), Error> 
         Command::Why(_) | Command::History(_) | Command::Suppress(_) | Command::Wave(_)
     );
     let has_paused = matches!(cli.command, Command::Pause(_));
+    // For these commands, a bare domain stands for all its queues.
+    if matches!(
+        cli.command,
+        Command::Pause(_)
+            | Command::Resume(_)
+            | Command::Schedule { .. }
+            | Command::Disable(_)
+            | Command::Enable(_)
+            | Command::Set(Set::Queue { .. })
+    ) {
+        let bare = names.iter_mut().filter(|it| it.kind == Kind::Queue && !it.text.contains('/'));
+        bare.for_each(|it| it.text.push_str("/*"));
+    }
     let result = Box::pin(dispatch::run(cli, output)).await;
     let Some(target) = target else { return result };
     match result {

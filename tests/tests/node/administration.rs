@@ -57,7 +57,7 @@ async fn rerouted_mail_is_sent_by_the_new_virtual_mta() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
-    node.mtactl(&["pause", "queue", "a.example"]).await?;
+    node.mtactl(&["pause", "queue", "a.example/{default}"]).await?;
     node.submit("user@a.example", "").await?;
     let printed = node.mtactl(&["reroute", "--queue", "a.example", "--to", "v1"]).await?;
     ensure!(printed.contains("1 recipient(s) rerouted."), "{printed}");

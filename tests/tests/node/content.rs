@@ -96,7 +96,7 @@ async fn smime_signatures_survive_long_lines_and_conversion() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn long_lines_stay_only_where_dmarc_needs_the_clients_signature() -> Result<()> {
+async fn long_lines_stay_only_where_the_mail_needs_the_clients_signature() -> Result<()> {
     let mut site = Site::start().await?;
     // dkimpy signs with relaxed canonicalization for Ed25519 keys, and simple for RSA keys.
     site.keys.key("s", "relaxed.example", "ed25519").await?;
@@ -113,7 +113,7 @@ async fn long_lines_stay_only_where_dmarc_needs_the_clients_signature() -> Resul
         ("relaxed", "relaxed", &long_field, "", vec![true], true),
         ("simple", "simple", &long_field, "", vec![true], false),
         ("relaxed", "relaxed", &converted, "", vec![false], true),
-        ("simple", "relaxed", &long_body, "", vec![false], true),
+        ("simple", "relaxed", &long_body, "", vec![true], false),
         ("shop", "shop", &long_body, "", vec![true, false], true),
     ] {
         let message = format!("From: a@{author}.example\r\n{rest}");

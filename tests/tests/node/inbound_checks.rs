@@ -115,8 +115,9 @@ async fn spf_and_reverse_dns_are_checked_and_recorded() -> Result<()> {
     }
     let reply = send(&node, EXEMPT, "a@good.test", forged).await?;
     ensure!(reply.code == 250, "{reply:?}");
-    let untouched = header(&sink.wait_for(8).await[7])?;
-    ensure!(untouched.starts_with("Received: ") && untouched.contains("dkim=pass"), "{untouched}");
+    let unchecked = header(&sink.wait_for(8).await[7])?;
+    ensure!(unchecked.starts_with("Received: ") && !unchecked.contains("dkim=pass"), "{unchecked}");
+    ensure!(unchecked.contains("other.test; spf=pass"), "{unchecked}");
     let log = node.log();
     let traced = "spf: TXT good.test: v=spf1 ip4:192.0.2.0/24 -all";
     ensure!(log.contains(traced) && log.contains("spf: softfail"), "{log}");

@@ -21,7 +21,7 @@ async fn run(node: &Node, line: &str) -> Result<(Option<i32>, String)> {
 }
 
 #[tokio::test]
-async fn a_name_that_matches_nothing_is_reported_and_keeps_the_exit_code() -> Result<()> {
+async fn a_name_that_matches_nothing_is_reported_with_a_suggestion() -> Result<()> {
     let directory = TempDir::new()?;
     let node = Node::start(directory.path(), CONFIG).await?;
     for line in ["pause queue shop.example/*", "tenant create acme", "apikey create portal"] {
@@ -35,7 +35,7 @@ async fn a_name_that_matches_nothing_is_reported_and_keeps_the_exit_code() -> Re
         ("pause queue shap.example/*", 0, "to undo it: mtactl resume queue 'shap.example/*'"),
         ("why shop.example/out1", 0, "did you mean shop.example/news?"),
         ("resume queue shopp.example/*", 0, queues),
-        ("schedule */nwes", 0, "did you mean '*/news'?"),
+        ("schedule */nwes", 1, "did you mean `news`?"),
         ("show domains --vmta new", 0, "did you mean news?"),
         ("why shpo.example", 0, "did you mean shop.example?"),
         ("why bob@shpo.example", 0, "did you mean bob@shop.example?"),
@@ -47,7 +47,7 @@ async fn a_name_that_matches_nothing_is_reported_and_keeps_the_exit_code() -> Re
         ("why sprnig", 0, "did you mean spring?"),
         ("list --jobid sprng", 0, "no job with queued mail matches sprng; did you mean spring?"),
         ("delete --jobid winter", 0, "no job with queued mail matches winter"),
-        ("delete --user ap --dry-run", 0, "no user matches ap; did you mean app?"),
+        ("delete --user ap --dry-run", 1, "did you mean app?"),
         ("history --tenant acne", 0, "did you mean acme?"),
         ("tenant suspend acm", 1, "there is no tenant \"acm\"; did you mean acme?"),
         ("tenant suspend globex", 1, "there is no tenant \"globex\""),
@@ -75,7 +75,7 @@ async fn a_name_that_matches_nothing_is_reported_and_keeps_the_exit_code() -> Re
 }
 
 #[tokio::test]
-async fn the_pause_of_a_bare_domain_names_a_virtual_mta_that_still_sends() -> Result<()> {
+async fn the_pause_of_a_bare_domain_stops_all_its_virtual_mtas() -> Result<()> {
     let directory = TempDir::new()?;
     let node = Node::start(directory.path(), CONFIG).await?;
     node.submit("bob@shop.example", "").await?;
@@ -84,11 +84,10 @@ async fn the_pause_of_a_bare_domain_names_a_virtual_mta_that_still_sends() -> Re
         is_counted.then_some(())
     })
     .await?;
-    let hint = "still send mail, such as shop.example/news: mtactl pause queue 'shop.example/*'";
-    let (_, said) = run(&node, "pause queue shop.example").await?;
-    ensure!(said.contains(hint), "{said}");
-    node.mtactl(&["pause", "queue", "*/news"]).await?;
-    let (_, said) = run(&node, "pause queue shop.example").await?;
-    ensure!(!said.contains("still send"), "{said}");
+    let (exit, said) = run(&node, "pause queue shop.example").await?;
+    ensure!(exit == Some(0) && !said.contains("did you mean"), "{said}");
+    node.submit("bob@shop.example", "").await?;
+    let why = node.mtactl(&["why", "shop.example/news"]).await?;
+    ensure!(why.contains("mtactl resume queue 'shop.example/*'"), "{why}");
     node.stop().await
 }

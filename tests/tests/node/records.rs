@@ -146,7 +146,9 @@ async fn a_restore_undoes_a_later_change_of_a_credential_only_by_name() -> Resul
     let kept = async |revive| -> Result<_> {
         Ok(node.json(&["restore", &backup, "--revive", revive]).await?["laterChange"].clone())
     };
-    assert_eq!(kept("none").await?, json!(["user app", "API key shop", "webhook crm"]));
+    assert!(kept("none").await.is_err());
+    let all = node.json(&["restore", &backup]).await?;
+    assert_eq!(all["laterChange"], json!(["user app", "API key shop", "webhook crm"]));
     refusal(&node, "user show app").await?;
     assert_eq!(kept("crm").await?, json!(["user app", "API key shop"]));
     ctl(&node, "webhook show crm").await?;

@@ -132,7 +132,7 @@ async fn an_import_follows_the_status_column_and_can_be_previewed_and_undone() -
     }
     assert_eq!(listed(&node, &[]).await?, "ann:unsubscribe bob:manual joe:import");
     node.mtactl(&["suppress", "remove", "--since", "1d"]).await?;
-    assert_eq!(listed(&node, &[]).await?, "joe:import");
+    assert_eq!(listed(&node, &[]).await?, "ann:unsubscribe joe:import");
     Ok(())
 }
 

@@ -57,7 +57,7 @@ async fn start(directory: &TempDir, sink: &Sink) -> Result<Node> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_from_curl_is_delivered_and_a_resubmission_is_recognised() -> Result<()> {
+async fn a_message_from_curl_is_delivered_and_an_answered_one_may_be_sent_again() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = start(&directory, &sink).await?;
@@ -87,22 +87,15 @@ async fn a_message_from_curl_is_delivered_and_a_resubmission_is_recognised() -> 
     let line = "POST /api/v1/transmissions 200";
     eventually("the log", async || node.log().contains(line).then_some(())).await?;
 
-    // The second request counts as a duplicate only once the node has noticed that the first client
-    // disconnected. That can happen slightly later, so retry with new messages.
-    let mut number = 0;
-    eventually("a duplicate submission to be recognised", async || {
-        number += 1;
-        let text = format!("Message-ID: <{number}@z.example>\nSubject: x\n\nhello");
-        let request = json!({
-            "recipients": [{ "address": "c@x.example" }],
-            "return_path": "s@z.example",
-            "content": { "email_rfc822": text },
-        });
-        let (_, first) = post(&node, "secret-1", &request).await.ok()?;
-        let (_, second) = post(&node, "secret-1", &request).await.ok()?;
-        let id = first["results"]["id"].as_str()?;
-        (second["results"]["id"] == id).then_some(())
-    })
-    .await?;
+    // The client has got its answer, so it means a second message.
+    let request = json!({
+        "recipients": [{ "address": "c@x.example" }],
+        "return_path": "s@z.example",
+        "content": { "email_rfc822": "Message-ID: <1@z.example>\nSubject: x\n\nhello" },
+    });
+    for _ in 0..2 {
+        assert_eq!(post(&node, "secret-1", &request).await?.0, 200);
+    }
+    sink.wait_for(4).await;
     node.stop().await
 }

@@ -8,6 +8,7 @@
 mod decode;
 mod event_stream;
 pub(crate) mod layout;
+pub(crate) mod pipe;
 mod pipe_queues;
 pub(crate) mod state_machine;
 pub(crate) mod status;

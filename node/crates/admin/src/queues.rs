@@ -11,6 +11,7 @@ pub(crate) mod jobs;
 pub(crate) mod limits;
 pub(crate) mod listed;
 pub(crate) mod message;
+pub(crate) mod modes;
 pub(crate) mod names;
 pub(crate) mod oldest;
 pub(crate) mod own_mail;

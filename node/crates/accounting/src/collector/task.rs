@@ -23,9 +23,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 use tonic::Status;
 
 use super::status::{AppliedState, CollectorRequest, SharedState};
+use crate::collector::pipe::Pipes;
 use crate::collector::webhook::Webhooks;
 use crate::files::rotation;
-use crate::pipe::Pipes;
 use crate::wire;
 
 /// Capacity of the collector's request channel.

@@ -28,7 +28,7 @@ use super::queue_states::{self, StateCache};
 use crate::cluster::machines::own_refusal;
 use crate::http::{HttpRequest, HttpResponse, Listener, PLAIN, Site, reply};
 use crate::ports::{HealthPort, Ports};
-use crate::queues::backoff::Modes;
+use crate::queues::modes::Modes;
 
 /// How long a scrape waits for the store: for the count of the queued recipients that follows a
 /// startup, and for reads, which a stalled disk blocks. It then omits the values concerned,

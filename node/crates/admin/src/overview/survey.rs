@@ -20,7 +20,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use super::providers::{choose, shortlist};
 use super::trouble;
 use crate::ports::Ports;
-use crate::queues::backoff::Modes;
+use crate::queues::modes::Modes;
 use crate::queues::state::Circumstances;
 
 /// Maximum number of providers that a node reports. It is larger than the number in the overview,

@@ -5,8 +5,8 @@ use convoy_proto::admin as proto;
 use convoy_proto::shaping_text::{CONNECTION_LIMIT, UNLIMITED_CONNECTIONS};
 use tonic::Status;
 
-use super::backoff::Modes;
 use super::filter::queues_or_all;
+use super::modes::Modes;
 use super::selection::Selection;
 use crate::ports::{LimitUsage, Ports};
 use crate::rpc::fan_out::{self, Scope};

@@ -23,7 +23,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{OpenRecipient, Stored, UnknownAttempt};
 use tonic::Status;
 
-use super::backoff::{Backoff, Modes};
+use super::modes::{Backoff, Modes};
 use super::state::{self, cause};
 use super::{advice, shaping, waves};
 use crate::accounting::lag::AccountingLag;

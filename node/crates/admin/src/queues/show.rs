@@ -14,9 +14,9 @@ use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern, matches};
 use tonic::Status;
 
 use super::advice::{advise, queued_replies};
-use super::backoff::{Backoff, Modes};
 use super::filter::queues_or_all;
 use super::listed::Listed;
+use super::modes::{Backoff, Modes};
 use super::oldest;
 use super::selection::Selection;
 use super::state::cause::earlier;

@@ -67,6 +67,14 @@ impl Fixture {
         Self::start_node(1, messages).await
     }
 
+    /// Configures the virtual MTA `b` with these source addresses.
+    fn add_sources(&self, addresses: &[&str]) {
+        let lines: Vec<_> =
+            addresses.iter().map(|it| format!("smtp-source-host {it} b.example\n")).collect();
+        let text = format!("{CONFIG}<virtual-mta b>\n{}</virtual-mta>\n", lines.concat());
+        *self.runtime.config.lock() = Arc::new(Config::from_text(&text).unwrap());
+    }
+
     async fn start_node(node: u64, messages: u64) -> Self {
         let store = Arc::new(Store::default());
         for n in 0..messages {

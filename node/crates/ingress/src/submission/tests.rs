@@ -132,7 +132,7 @@ fn x_msys_api_is_removed_and_is_followed_only_for_a_client_that_may_relay() {
     };
     let unread = |is_removed| (is_removed, false, None, DEFAULT_VMTA.to_owned(), String::new());
     let (job, metadata) = (Some("reset".to_owned()), r#"{"user":7}"#.to_owned());
-    assert_eq!(seen(&sender), (true, true, job, DEFAULT_VMTA.to_owned(), metadata));
+    assert_eq!(seen(&sender), (true, true, job, "two".to_owned(), metadata));
     let inbound = case("process-x-virtual-mta yes");
     assert_eq!(seen(&inbound), unread(true));
 

@@ -16,7 +16,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::meta::shaping::Controllers;
 
 use crate::ports::{DeliveryPort, Ports, SourcePlace};
-use crate::queues::backoff::Modes;
+use crate::queues::modes::Modes;
 use crate::queues::{shaping, waves};
 
 /// How many waves are reported for a queue. The protocol documents this number.

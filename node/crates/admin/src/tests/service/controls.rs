@@ -7,10 +7,11 @@ use super::*;
 #[tokio::test]
 async fn queues_and_jobs_are_paused_and_resumed() {
     let mut node = Fixture::start(1).await;
+    node.add_sources(&[]);
     let queue = |pattern: &str| proto::QueueRequest { pattern: pattern.into() };
     let reply = node.client.pause_queue(queue("Yahoo.com")).await.unwrap().into_inner();
     assert!(reply.changed);
-    assert_eq!(node.store.switches.lock().names(PauseType::Queue), ["yahoo.com/{default}"]);
+    assert_eq!(node.store.switches.lock().names(PauseType::Queue), ["yahoo.com/*"]);
     node.client.pause_queue(queue("*/*")).await.unwrap();
     let reply = node.client.resume_queue(queue("yahoo.com/*")).await.unwrap().into_inner();
     assert_eq!((reply.changed, reply.still_held_by), (true, vec!["*/*".to_owned()]));
@@ -38,6 +39,7 @@ async fn queues_and_jobs_are_paused_and_resumed() {
 #[tokio::test]
 async fn source_addresses_are_disabled_shown_and_enabled() {
     let mut node = Fixture::start(0).await;
+    node.add_sources(&["10.0.0.1", "::1"]);
     let disable = |source: &str, pattern: &str, reenable_after_ms| proto::DisableSourceRequest {
         source: source.into(),
         pattern: pattern.into(),
@@ -73,7 +75,7 @@ async fn concurrent_pauses_are_all_recorded() {
     let pauses = (0..20).map(|n| {
         let mut client = node.client.clone();
         async move {
-            let pattern = format!("d{n}.example/x");
+            let pattern = format!("d{n}.example/*");
             client.pause_queue(proto::QueueRequest { pattern }).await.unwrap();
         }
     });

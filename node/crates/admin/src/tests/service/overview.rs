@@ -42,6 +42,7 @@ async fn providers_are_summed_over_the_nodes() {
 #[tokio::test]
 async fn restrictions_are_found_among_many_busier_providers() {
     let mut node = Fixture::start(1).await;
+    node.add_sources(&["192.0.2.1"]);
     let delivered = Outcomes { delivered: 100, ..Outcomes::default() };
     let busy = |n| (format!("d{n}.example").parse::<QueueName>().unwrap(), delivered);
     *node.delivery.lately.lock() = (0..2000).map(busy).collect();
