@@ -75,7 +75,11 @@ fn concerned(command: &Command) -> Option<Filter> {
         }
         Command::Set(Set::Shaping(options)) => queues(&options.controllers.provider),
         Command::Reset(Reset::Shaping(options)) => queues(&options.controllers.provider),
-        Command::Wave(wave::Command::Confirm { target } | wave::Command::Hold { target, .. }) => {
+        Command::Wave(
+            wave::Command::Confirm { target }
+            | wave::Command::Release { target }
+            | wave::Command::Hold { target, .. },
+        ) => {
             if target.parse::<u64>().is_ok() {
                 all
             } else {

@@ -346,6 +346,19 @@ groups:
           description: Paused queues have held mail for a day. The mail bounces when it expires.
           next: mtactl show queues --paused
 
+      - alert: ConvoyRefusalWave
+        expr: >-
+          count by (job, namespace) (
+            convoy_finding_start_time_seconds{name="RefusalWave"} or convoy_dependency_down{dependency="host"} == 1
+          ) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "{{ or $labels.namespace $labels.job }} holds mail that has started to fail"
+          description: >-
+            A receiver, a sender domain, a source address or a node fails. Its mail leaves elsewhere or
+            waits, and bounces when the hold expires.
+          next: mtactl wave list
+
       - alert: ConvoyCircuitBreakerPaused
         expr: max by (job, namespace) (convoy_circuit_breakers_tripped{action="pause"}) > 0
         labels: {severity: page}

@@ -2,21 +2,31 @@
 
 use serde_json::{Value, json};
 
-use crate::format::{plain, shell_word, time, time_zoned};
-use crate::waves::{Wave, WaveState};
+use crate::format::{plain, time, time_zoned};
+use crate::waves::{EndCause, Wave, WaveState};
 
 impl Wave {
     /// Names the wave, its scope, its state and its evidence.
     #[must_use]
     pub fn headline(&self) -> String {
         let (scope, ended) = (self.scope.clone().unwrap_or_default(), time(self.ended_at));
+        let why = match self.end_cause() {
+            EndCause::Unspecified | EndCause::Accepted => "",
+            EndCause::NoMail => " (no mail is left)",
+            EndCause::FailedElsewhere => " (the mail fails elsewhere too)",
+            EndCause::Configuration => " (the configuration has changed)",
+            EndCause::Released => " (an operator has released it)",
+            EndCause::Outage => " (the node has found an outage of its own)",
+        };
         let state = match self.state() {
             WaveState::Active if self.is_trial => {
                 format!("on trial since {}", time(self.started_at))
             }
-            _ if self.is_trial => format!("not confirmed by its trial, which ended at {ended}"),
+            _ if self.is_trial => {
+                format!("not confirmed by its trial, which ended at {ended}{why}")
+            }
             WaveState::Active => format!("active since {}", time(self.started_at)),
-            WaveState::Recovered => format!("recovered at {ended}"),
+            WaveState::Recovered => format!("recovered at {ended}{why}"),
             WaveState::Confirmed => format!("confirmed at {ended}"),
             WaveState::Expired => format!("expired at {ended}"),
         };
@@ -28,17 +38,11 @@ impl Wave {
     pub fn details(&self) -> Vec<String> {
         let label = if self.is_manual() { "replies that contain" } else { "reply" };
         let mut lines = vec![format!("{label}: {}", plain(&self.reply))];
-        if self.state() == WaveState::Active && self.origin().is_some() {
-            lines.push(format!("the mail leaves elsewhere until {}", time(self.ends_at)));
-            lines.push(format!("to end that now: mtactl wave confirm {}", self.id));
-        } else if self.state() == WaveState::Active {
+        if self.state() == WaveState::Active {
             lines.push(self.outlook());
-            let provider = Some(self.provider()).filter(|it| !it.is_empty()).unwrap_or("*");
-            let queues = shell_word(&plain(&format!("{provider}/*")));
-            lines.push(format!(
-                "if the provider has recovered: mtactl schedule {queues} --retry-recipients"
-            ));
-            lines.push(format!("only if the refusals are real: mtactl wave confirm {}", self.id));
+            lines.push(format!("after the repair: mtactl wave release {}", self.id));
+            let confirm = format!("only if the refusals are real: mtactl wave confirm {}", self.id);
+            lines.extend(self.origin().is_none().then_some(confirm));
         }
         let withdrawn = self.withdrawn.filter(|count| *count > 0);
         lines.extend(withdrawn.map(|count| format!("{count} suppression(s) withdrawn")));
@@ -53,6 +57,14 @@ impl Wave {
     }
 
     fn outlook(&self) -> String {
+        if self.origin().is_some() {
+            let rest = if self.is_trial { "" } else { ", and waits if it is refused again" };
+            return format!(
+                "until {}, mail leaves elsewhere if its configuration allows that; other mail is \
+                 still tried here{rest}",
+                time(self.ends_at)
+            );
+        }
         let who = match self.refuses_all {
             true => "refused mail and first attempts wait",
             false => "refused mail waits",
@@ -78,11 +90,13 @@ impl Wave {
     pub fn data(&self) -> Value {
         let scope = self.scope.clone().unwrap_or_default();
         let state = self.state().as_str_name().trim_start_matches("WAVE_STATE_");
+        let end_cause = self.end_cause().as_str_name().trim_start_matches("END_CAUSE_");
         json!({
             "id": self.id,
             "state": state.to_ascii_lowercase(),
             "provider": scope.provider,
             "domain": scope.domain,
+            "zone": scope.zone,
             "tenant": scope.tenant,
             "server": if scope.server.is_empty() { scope.host } else { scope.server },
             "route": scope.route,
@@ -99,6 +113,7 @@ impl Wave {
             "nextRetry": time_zoned(self.next_retry_ms()),
             "ends": time_zoned(self.ends_at),
             "ended": time_zoned(self.ended_at),
+            "endCause": (self.end_cause != 0).then(|| end_cause.to_ascii_lowercase()),
             "retries": self.retries,
             "withdrawn": self.withdrawn,
         })

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 pub use self::control::World;
 use self::days::Days;
-use self::holds::Incident;
+use self::holds::{Fate, Incident};
 pub use self::library::Library;
 use self::plan::{Course, Plan};
 pub use self::scenarios::FOUND;
@@ -47,6 +47,8 @@ const NO_RDRAND: (&str, &str) = ("OPENSSL_ia32cap", "~0x4000000000000000");
 const DAYS: &str = "days";
 /// The name of the scenario that draws an [`Incident`].
 const HOLDS: &str = "holds";
+/// The same for any reply and up to two faults, compared with a run without holds.
+const HOLDS_COMPARED: &str = "holds-compared";
 /// The same, for an incident in which mail is deferred.
 const DEFERRALS: &str = "deferrals";
 /// The scenarios that deliver to the model of the Internet, with their numbers of nodes.
@@ -63,6 +65,8 @@ pub struct Job {
     pub without: Vec<usize>,
     /// One of the [`scenario_names`], which takes the place of the drawn faults.
     pub scenario: Option<String>,
+    /// Whether this is the run of a comparison that has no holds.
+    pub is_baseline: bool,
     /// Whether the log has the connections and their plaintext. That does not change the run.
     #[serde(skip)]
     pub logs_traffic: bool,
@@ -77,6 +81,8 @@ pub struct RunResult {
     pub took: Duration,
     /// The simulated world at the end.
     pub world: World,
+    /// For a comparison: what has become of each message.
+    pub fates: Vec<Fate>,
 }
 
 /// A finished run.
@@ -96,7 +102,7 @@ fn scenarios() -> impl Iterator<Item = &'static Scenario> {
 /// The scenarios that a [`Job`] can name.
 #[must_use]
 pub fn scenario_names() -> Vec<&'static str> {
-    let own = [DAYS, HOLDS, DEFERRALS].into_iter().chain(INTERNET.map(|it| it.0));
+    let own = [DAYS, HOLDS, HOLDS_COMPARED, DEFERRALS].into_iter().chain(INTERNET.map(|it| it.0));
     own.chain(scenarios().map(|it| it.name)).collect()
 }
 
@@ -142,6 +148,8 @@ impl Job {
             plan.course = Course::Days(Days::draw(&mut StdRng::seed_from_u64(self.seed.into())));
         } else if name == Some(HOLDS) {
             plan.course = Course::Holds(Incident::draw(self.seed));
+        } else if name == Some(HOLDS_COMPARED) {
+            plan.course = Course::Holds(Incident::draw_any(self.seed, self.is_baseline));
         } else if name == Some(DEFERRALS) {
             plan.course = Course::Holds(Incident::draw_deferrals(self.seed));
         } else if let Some((_, nodes)) = INTERNET.into_iter().find(|it| Some(it.0) == name) {
@@ -167,6 +175,18 @@ impl Job {
     ///
     /// Fails if the run cannot be started. A run that breaks off has a failure in its verdict.
     pub async fn run(&self, library: &Library, cpu: usize) -> Result<Run> {
+        let mut run = self.run_once(library, cpu).await?;
+        if self.scenario.as_deref() == Some(HOLDS_COMPARED) {
+            let baseline =
+                Self { is_baseline: true, ..self.clone() }.run_once(library, cpu).await?;
+            run.log += &format!("the same seed without holds:\n{}", baseline.log);
+            run.verdict.failures.extend(baseline.verdict.failures);
+            run.verdict.failures.extend(holds::harm(&run.verdict.fates, &baseline.verdict.fates));
+        }
+        Ok(run)
+    }
+
+    async fn run_once(&self, library: &Library, cpu: usize) -> Result<Run> {
         let mut command =
             isolated(library, &program("simulate"), self.seed, cpu, self.logs_traffic);
         command.args(["--isolated", &serde_json::to_string(self)?]);
@@ -175,7 +195,7 @@ impl Job {
         let verdict = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
             let last = log.lines().last().unwrap_or_default();
             let failures = vec![format!("the run has ended with {}: {last}", output.status)];
-            RunResult { failures, took: Duration::ZERO, world: World::default() }
+            RunResult { failures, took: Duration::ZERO, world: World::default(), fates: Vec::new() }
         });
         Ok(Run { verdict, log })
     }
@@ -214,6 +234,7 @@ impl Job {
         WORKER_THREADS.get_or_init(|| plan.threads);
         let play =
             async |scenario| self.play(Scenario { load_share: 1.0, ..scenario }, plan.rate).await;
+        let mut fates = Vec::new();
         let mut failures = match plan.course {
             Course::Overlap(overlap) => play(overlap.scenario()).await?,
             Course::Maintenance(tasks) => {
@@ -221,7 +242,7 @@ impl Job {
             }
             Course::Named(scenario) => play(scenario).await?,
             Course::Internet(nodes) => Box::pin(self.deliver(nodes)).await?,
-            Course::Holds(incident) => Box::pin(incident.run()).await?,
+            Course::Holds(incident) => Box::pin(incident.run(&mut fates)).await?,
             Course::Days(days) => {
                 Vec::from_iter(days.run().await.err().map(|it| format!("{it:#}")))
             }
@@ -231,7 +252,7 @@ impl Job {
             failures.push("OneOwner: two nodes had the same address".to_owned());
         }
         let took = began.elapsed().saturating_sub(Duration::from_secs(world.skipped_s));
-        Ok(RunResult { failures, took, world })
+        Ok(RunResult { failures, took, world, fates })
     }
 
     /// Delivers to the model of the Internet, logs the figures, and returns the failures.

@@ -17,7 +17,7 @@ use crate::output::{CommandOutput, Output};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   mtactl wave list
-  mtactl wave confirm 3
+  mtactl wave release 3
   mtactl wave hold gmail.com --reply 'does not exist'
 
 With `hold-failing-mail yes`, Convoy holds mail that has started to fail, although it works
@@ -34,6 +34,13 @@ const CONFIRM_EXAMPLES: &str = "Examples:
 The wave's mail gets one last attempt. If it is refused again, it bounces and causes suppressions as
 usual. A name selects every active wave that concerns its mail, also one of a whole rollup.";
 
+const RELEASE_EXAMPLES: &str = "Examples:
+  mtactl wave release 3
+  mtactl wave release gmail.com
+
+The wave's mail is tried again now, and a held node or source address sends again. If the mail gets
+the same refusal, it stays queued and the hold resumes.";
+
 const HOLD_EXAMPLES: &str = "Examples:
   mtactl wave hold gmail.com --reply 'does not exist'
   mtactl wave hold yahoo.rollup --reply 5.7.9 --tenant shop --for 2h
@@ -43,6 +50,7 @@ has already bounced is not affected. Repeat the command with --for to change the
 end it with `wave confirm`.";
 
 const CONFIRMED: &str = "The mail gets one last attempt, and bounces if it is refused again.";
+const RELEASED: &str = "The mail is tried again, and the hold resumes if it is still refused.";
 const HELD: &str = "Mail that is refused with this text now waits instead of bouncing.";
 
 /// Subcommands of `wave`.
@@ -51,6 +59,13 @@ pub(crate) enum Command {
     /// Show the active and recent waves, with their replies and evidence
     #[command(after_help = LIST_EXAMPLES)]
     List,
+    /// End a wave because its cause is repaired; bounces nothing
+    #[command(after_help = RELEASE_EXAMPLES)]
+    Release {
+        /// The number of a wave, or a provider or recipient domain
+        #[arg(value_name = "ID|PROVIDER")]
+        target: String,
+    },
     /// End a wave or a hold because its refusals are real
     #[command(after_help = CONFIRM_EXAMPLES)]
     Confirm {
@@ -86,11 +101,16 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Command) 
     let mut client = QueueStatesClient::new(connection);
     let answer = match what {
         Command::List => listed(client.list_waves(ListWavesRequest {}).await?.get_ref()),
-        Command::Confirm { target } => {
-            let reason = format!("no active wave matches {}", plain(&target));
-            let reply = client.confirm_waves(ConfirmWavesRequest { target }).await?;
-            output.check_names_if(reply.get_ref().waves.is_empty());
-            changed(reply.get_ref(), CONFIRMED, &reason)
+        Command::Confirm { ref target } | Command::Release { ref target } => {
+            let reason = format!("no active wave matches {}", plain(target));
+            let request = ConfirmWavesRequest { target: target.clone() };
+            let reply = match what {
+                Command::Confirm { .. } => client.confirm_waves(request).await?.into_inner(),
+                _ => client.release_waves(request).await?.into_inner(),
+            };
+            output.check_names_if(reply.waves.is_empty());
+            let bounces = reply.waves.iter().any(|it| it.state() == WaveState::Confirmed);
+            changed(&reply, if bounces { CONFIRMED } else { RELEASED }, &reason)
         }
         Command::Hold { target, reply, tenant, duration } => {
             let duration_ms = duration.map_or(0, millis);

@@ -41,7 +41,8 @@ struct Arguments {
     #[arg(long, value_name = "NUMBER")]
     jobs: Option<NonZeroUsize>,
 
-    /// Run this scenario instead of the faults that the seed draws: days, holds, deferrals,
+    /// Run this scenario instead of the faults that the seed draws: days, holds, holds-compared,
+    /// deferrals,
     /// internet, internet-3, a fault that a search has found, or a scenario of make chaos.
     #[arg(long, value_name = "NAME", value_parser = scenario_name)]
     scenario: Option<String>,
@@ -110,6 +111,7 @@ async fn simulate(arguments: Arguments) -> Result<bool> {
         seed,
         without: without.clone(),
         scenario: scenario.clone(),
+        is_baseline: false,
         logs_traffic,
     });
     if arguments.list {

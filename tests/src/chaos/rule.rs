@@ -17,10 +17,6 @@ use crate::middlebox::rules;
 
 /// How soon queued mail must leave, unless a middlebox misbehaves.
 const DELIVERY_TIME: Duration = Duration::from_secs(30);
-/// How long a floating address stays on a node on which its trial has failed.
-const TRIAL_RETURN: Duration = Duration::from_secs(15);
-/// The pause after a failed trial. It doubles with each further trial.
-const TRIAL_PAUSE: Duration = Duration::from_secs(60);
 /// The metric of the leaderships that a node has given up as unfit.
 const STEP_DOWNS: &str = "convoy_step_downs_total";
 /// How soon a floating listener must accept mail.
@@ -80,10 +76,9 @@ pub(super) fn delivery_time(faults: &[(FaultKind, u8)], is_source_floating: bool
         _ => DELIVERY_TIME,
     };
     let time = faults.iter().map(of).max().unwrap_or(DELIVERY_TIME);
-    // The address can be tried on each further node that is cut off, and returns each time.
+    // The address can be tried on each further node that is cut off.
     let failed_trials = if is_source_floating { cut_off(faults).saturating_sub(1) } else { 0 };
-    let trial = |earlier| TRIAL_RETURN + TRIAL_PAUSE * (1_u32 << earlier) + DELIVERY_TIME;
-    time + (0..failed_trials).map(trial).sum::<Duration>()
+    time + (0..failed_trials).map(|_| DELIVERY_TIME).sum::<Duration>()
 }
 
 /// The number of nodes from which a floating source address, which is IPv4, reaches no receiver.
@@ -380,10 +375,10 @@ mod tests {
             is_late_in(&period, queued(100, Some(left)))
         };
         assert!(!exhausts_attempts(&faults(1)));
-        assert!(!is_late(1, true, 235) && is_late(1, true, 236));
+        assert!(!is_late(1, true, 160) && is_late(1, true, 161));
         assert!(is_late(0, true, 131) && is_late(1, false, 131));
         let three = [0, 1, 2].map(|node| (UPLINK, node));
-        assert_eq!(delivery_time(&three, true), Duration::from_secs(300));
+        assert_eq!(delivery_time(&three, true), Duration::from_secs(90));
     }
 
     #[test]

@@ -1,23 +1,26 @@
-//! The scenarios `holds` and `deferrals`: mail that has worked starts to fail, beside mail that
-//! still works.
+//! The scenarios `holds`, `holds-compared` and `deferrals`: mail that has worked starts to fail,
+//! beside mail that still works.
 //!
 //! Three nodes with the settings of `mtad init` deliver one mailing. The same recipients are then
 //! mailed again during an [`Incident`]. The run sees only what receivers and operators can see.
 
+mod comparison;
 mod goals;
 mod incident;
 mod mail;
 mod receivers;
 mod replies;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
+pub use self::comparison::{Fate, harm};
 use self::goals::Observations;
+use self::incident::Group;
 pub use self::incident::Incident;
 use self::mail::{Mail, number_in};
 use self::receivers::{Receivers, routes};
@@ -29,20 +32,56 @@ use crate::node::{eventually, program};
 use crate::rows;
 
 const NODES: u8 = 3;
+/// The last octet of the first address of a pool.
+const FIRST_SOURCE: u8 = 101;
 const SURVEY_TIME: Duration = Duration::from_secs(10);
 /// The duration of the mailing before the incident.
 const HEALTHY_TIME: Duration = Duration::from_secs(45);
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Incident {
+    /// The shared configuration beyond that of `mtad init`, and the clients that are refused.
+    fn prepare(&self, network: &Network) -> Result<(String, Vec<IpAddr>)> {
+        let (mut lines, next) = (routes(), (self.node + 1) % NODES);
+        if self.comparison.is_some_and(|it| it.is_baseline) {
+            lines += "\nhold-failing-mail no";
+        }
+        let failing = match self.group {
+            Group::TwoNodes => vec![network.address(self.node), network.address(next)],
+            Group::PoolAddress => {
+                let mut pool = String::new();
+                for node in 0..NODES {
+                    let address = network.add_address(node, FIRST_SOURCE + node)?;
+                    lines += &format!(
+                        "\n<virtual-mta v{node}>\n smtp-source-host {address} out.example\n</virtual-mta>"
+                    );
+                    pool += &format!(" virtual-mta v{node}\n");
+                }
+                lines += &format!(
+                    "\n<virtual-mta-pool all>\n{pool}</virtual-mta-pool>\n<source 0/0>\n default-virtual-mta all\n</source>"
+                );
+                vec![network.on(FIRST_SOURCE + self.node)]
+            }
+            group => Vec::from_iter(group.is_node().then(|| network.address(self.node))),
+        };
+        Ok((lines, failing))
+    }
+
     /// Runs the incident in this simulated process, logs the figures, and returns the missed goals.
-    pub(super) async fn run(&self) -> Result<Vec<String>> {
+    pub(super) async fn run(&self, fates: &mut Vec<Fate>) -> Result<Vec<String>> {
         let mut network = Network::with_base([192, 0, 2])?;
         network.grow(NODES - 1)?;
-        let (receivers, address) =
-            (Receivers::start(self, &network).await?, network.address(self.node));
+        let ((lines, failing), address) = (self.prepare(&network)?, network.address(self.node));
+        let nodes: Vec<_> =
+            (0..NODES).filter(|it| failing.contains(&network.address(*it))).collect();
+        let receivers = Receivers::start(self, &network, &failing).await?;
         let (mtad, directory) = (program("mtad"), fresh_directory("holds")?);
-        let cluster = Box::pin(start_convoy(&mtad, NODES, network, &directory, &routes())).await?;
+        let cluster = Box::pin(start_convoy(&mtad, NODES, network, &directory, &lines)).await?;
+        let has_holds = cluster.json(0, &["wave", "list"]).await?["enabled"] == true;
+        ensure!(
+            has_holds != self.comparison.is_some_and(|it| it.is_baseline),
+            "holds: {has_holds}"
+        );
         let has_arrived = |mail: &Mail| receivers.log().arrivals.contains_key(&mail.number);
         let deliver = async |all: &[Mail], time| {
             submit(&cluster, all, time).await?;
@@ -57,7 +96,11 @@ impl Incident {
         let mut own: Vec<u8> =
             clients.keys().copied().filter(|it| clients[it] == address).collect();
         own.retain(|receiver| self.reaches(*receiver));
-        ensure!(!own.is_empty(), "node {} delivers to none of the receivers", self.node);
+        ensure!(
+            !own.is_empty() || self.group == Group::PoolAddress,
+            "node {} delivers to none of the receivers",
+            self.node
+        );
         let (earlier, later) = Mail::draw(self, &own);
         deliver(&earlier, HEALTHY_TIME).await?;
 
@@ -88,13 +131,29 @@ impl Incident {
             }
             anyhow::Ok(seen)
         };
-        let (accepted, mut seen) = tokio::try_join!(traffic, watching)?;
+        let flapping = async {
+            // The faults last for three quarters of each third of the time.
+            let turns = if self.comparison.is_some_and(|it| it.flaps) { 2 } else { 0 };
+            for (is_failing, twelfths) in [(false, 3), (true, 1)].repeat(turns) {
+                sleep(self.duration * twelfths / 12).await;
+                receivers.log().is_failing = is_failing;
+            }
+            Ok(())
+        };
+        let (accepted, mut seen, ()) = tokio::try_join!(traffic, watching, flapping)?;
 
         if self.group.is_deferred() {
             sleep(POLL_INTERVAL).await;
             observe(&cluster, &mut seen).await?;
         }
         seen.accepted = accepted;
+        if let Some(comparison) = self.comparison {
+            *fates = comparison::fates(self, &later, &receivers.log(), &seen);
+            let ids = nodes.iter().map(|node| format!(" {}", cluster.member(*node).id));
+            let origins: Vec<_> = ids.chain(failing.iter().map(IpAddr::to_string)).collect();
+            let missed = comparison::check((self, comparison), &origins, &later, &seen);
+            return Ok(if comparison.is_baseline { Vec::new() } else { missed });
+        }
         seen.permanent = permanent_suppressions(&cluster).await?;
         let id = &cluster.member(self.node).id;
         Ok(goals::check(self, id, &later, &receivers.log(), &seen))
@@ -134,7 +193,8 @@ async fn offer(open: Option<Client>, listener: SocketAddr, mail: &Mail) -> Resul
         client
     };
     let (from, to) = (mail.sender(), &mail.to);
-    let text = format!("From: {from}\nTo: {to}\nSubject: News\n\nThe news of the week.");
+    let job = if mail.has_job { format!("X-Job: job{}\n", mail.number % 7) } else { String::new() };
+    let text = format!("{job}From: {from}\nTo: {to}\nSubject: News\n\nThe news of the week.");
     let reply = client.message(&from, &[to], &text).await?;
     ensure!(reply.code == 250, "{reply:?}");
     Ok(client)
@@ -159,6 +219,9 @@ async fn observe(cluster: &Cluster, seen: &mut Observations) -> Result<()> {
     // The nodes share a self-signed certificate, and have no DKIM key for the senders.
     let mut others = items(&findings);
     others.retain(|it| it["name"] != "CertificateFaulty" && it["name"] != "SignaturesMissing");
+    seen.subjects.extend(
+        others.iter().map(|it| identity(it).into_iter().flatten().collect::<Vec<_>>().join(" ")),
+    );
     let all = others.iter().flat_map(identity).flatten().collect::<Vec<_>>().join(" ");
     if seen.findings.last().map_or(!all.is_empty(), |(_, last)| *last != all) {
         seen.findings.push((Instant::now(), all));

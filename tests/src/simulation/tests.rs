@@ -68,6 +68,11 @@ async fn failing_mail_is_held_and_other_mail_is_not() {
 }
 
 #[tokio::test]
+async fn holds_do_no_harm() {
+    passing(named(HOLDS_COMPARED), 1).await;
+}
+
+#[tokio::test]
 async fn stuck_mail_has_one_lasting_finding() {
     passing(Job { seed: 2, ..named(DEFERRALS) }, 0).await;
 }

@@ -45,7 +45,7 @@ async fn a_held_reply_is_shown_until_it_is_confirmed() -> Result<()> {
     for line in ["wave list", "top", "why a.example", "why gone@a.example", &format!("why {id}")] {
         prints(&node, line, &["held by", "UNKNOWN", "ends by", "mtactl wave confirm 1"]).await?;
     }
-    prints(&node, "why a.example", &["schedule 'big.example/*' --retry-recipients"]).await?;
+    prints(&node, "why a.example", &["mtactl wave release 1"]).await?;
     let why = node.json(&["why", "a.example"]).await?;
     let state = &why["queue"][0]["queueState"];
     ensure!(state["waiting"][0]["cause"] == "wave" && state["trouble"][0] == "wave", "{state}");
@@ -53,6 +53,11 @@ async fn a_held_reply_is_shown_until_it_is_confirmed() -> Result<()> {
     ensure!(top["wave"][0]["provider"] == "big.example", "{top}");
     ensure!(!top["finding"].to_string().contains("wave"), "{top}");
     ensure!(top["allFindings"][0]["name"] == "RefusalWave", "{top}");
+
+    // The reply is still the same, so the hold resumes.
+    prints(&node, "wave release 1", &["recovered at", "is tried again"]).await?;
+    await_text(&node, "wave list", "active since").await?;
+    await_text(&node, "why gone@a.example", "the end of refusal wave 1").await?;
 
     prints(&node, "wave confirm other.example", &["Nothing was changed"]).await?;
     prints(&node, "wave confirm a.example", &["confirmed at", "one last attempt"]).await?;

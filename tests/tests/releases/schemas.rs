@@ -11,6 +11,24 @@ use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 const LAST_RELEASE: &str = "fixtures/schemas-57e3dcac.bin";
 /// Enums that were the type of no field. The enums that they extended have their values now.
 const MERGED: [&str; 4] = ["v1.KeyScope", "v1.LogKind", "v1.OwnTarget", "v1.UserTarget"];
+/// What only nodes have sent each other. A node of the last release does without an answer.
+const RETIRED: [&str; 15] = [
+    "accounting.v1.Entry.proposer",
+    "machine.v1.Probe.Observe",
+    "machine.v1.ObserveRequest",
+    "machine.v1.ObserveReply",
+    "machine.v1.DeliveryEvidence",
+    "floating.v1.Heartbeat.sending",
+    "floating.v1.Sending",
+    "floating.v1.GroupRecord",
+    "floating.v1.Receiver",
+    "floating.v1.Failure",
+    "floating.v1.Trial",
+    "floating.v1.TrialPhase",
+    "waves.v1.Refusals.Judge",
+    "waves.v1.JudgeRequest",
+    "waves.v1.ScopeCount",
+];
 
 /// One line for each item, with all of its properties that must not change.
 fn outline(schemas: &FileDescriptorSet) -> BTreeSet<String> {
@@ -77,6 +95,11 @@ fn the_schemas_keep_all_that_was_simple() -> Result<()> {
     ensure!(outline(&released).len() > 1000, "{LAST_RELEASE} is incomplete");
     let mut lost = lost(&released, &current);
     lost.retain(|line| line.starts_with("field") || !MERGED.iter().any(|name| line.contains(name)));
+    let is_of = |line: &str, name: &str| {
+        let rest = line.split_once(&format!(" convoy.{name}")).map(|it| it.1);
+        rest.is_some_and(|rest| !rest.starts_with(char::is_alphanumeric))
+    };
+    lost.retain(|line| !RETIRED.iter().any(|name| is_of(line, name)));
     ensure!(lost.is_empty(), "removed or changed:\n{}", lost.join("\n"));
     Ok(())
 }

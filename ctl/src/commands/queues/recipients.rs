@@ -362,7 +362,8 @@ fn deleted(done: &DeleteProgress, with_dsn: bool) -> CommandOutput {
 /// mistake it for a real deletion.
 async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -> CommandStatus {
     let (action, pattern, mut others) = (ListAction::Show.into(), filter.queue.clone(), 0);
-    let request = ListRequest { action, filter: Some(filter), is_preview: true, ..Default::default() };
+    let request =
+        ListRequest { action, filter: Some(filter), is_preview: true, ..Default::default() };
     let mut items = client.list(request).await?.into_inner();
     let mut queues: HashMap<String, u64> = HashMap::new();
     loop {

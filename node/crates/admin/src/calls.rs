@@ -309,7 +309,9 @@ services! {
         Monitor: list(QueuesRequest) -> QueueStatesReply => state_service::list(ports, request);
         Monitor: list_waves(ListWavesRequest) -> ListWavesReply = ready(Ok(waves::list(ports)));
         Operator: confirm_waves(ConfirmWavesRequest) -> WaveChangeReply, "wave confirm"
-            = waves::confirm(ports, scope, &request);
+            = waves::end(ports, scope, &request, false);
+        Operator: release_waves(ConfirmWavesRequest) -> WaveChangeReply, "wave release"
+            = waves::end(ports, scope, &request, true);
         Operator: hold_reply(HoldReplyRequest) -> WaveChangeReply, "wave hold"
             = waves::hold(ports, scope, &request, &author);
         Node: census(CensusRequest) -> CensusReply => state_service::census(ports, request);

@@ -160,6 +160,7 @@ fn add_receiver_findings(
     let setting = receivers::Setting {
         config: &config,
         waves: &reply.waves,
+        all_waves: &waves,
         controllers: &shaping::controllers(ports),
         is_in_use: &|at, ip| relevance.is_in_use(at, ip),
         is_listed: &|name| listed.contains(name),

@@ -1,23 +1,20 @@
 //! Finds out whether a failure of the network, the DNS resolver or a content filter is confined to
 //! one node. Only then does it help to move that node's work to the others.
 //!
-//! A failed delivery may be the receiver's fault, so it counts against a node only if another node
-//! has then delivered to the same receiver. Where no such comparison is possible, a node reports
-//! that it has lost its uplink only if hosts that used to accept its mail now fail too.
-//!
 //! To check the resolver, a filter or a queue's route, another node (the *witness*) tries the same
 //! thing. The fault is the first node's own only if the witness succeeds and the first node then
-//! fails again. A single mail host is compared in the same way, but that result only decides what
-//! happens to one connection.
+//! fails again. A failed delivery may be the receiver's fault, so the uplink is compared in this way
+//! only when all of a few hosts that used to accept mail fail. The result for a single mail host
+//! only decides what happens to one connection.
+//!
+//! Faults that only real mail shows are left to the holds of `convoy-delivery`.
 
 mod alone;
-mod blame;
 mod checks;
-mod evidence;
 mod follow;
+mod nodes;
 mod path;
 mod references;
-mod senders;
 mod state;
 
 use std::sync::{Arc, OnceLock};
@@ -71,9 +68,6 @@ impl Monitor {
         let inner = Arc::new(Inner {
             deps,
             components: OnceLock::new(),
-            attempts: Mutex::default(),
-            batches: Mutex::default(),
-            blame: Mutex::default(),
             resolved: Mutex::new(references.domains().pop()),
             references: Mutex::new(references),
             lookup_rounds: Rounds::default(),
@@ -85,8 +79,6 @@ impl Monitor {
             cases: Mutex::default(),
             smart_hosts: Mutex::default(),
         });
-        inner.deps.runtime.spawn(senders::keep_reporting(Arc::downgrade(&inner)));
-        inner.deps.runtime.spawn(senders::keep_judging(Arc::downgrade(&inner)));
         inner.deps.runtime.spawn(alone::keep_saving(Arc::downgrade(&inner), file));
         Self(inner)
     }

@@ -367,7 +367,6 @@ impl Shared {
             let began = tokio::time::Instant::now();
             let hung = self.hung_connections().await;
             let took = began.elapsed();
-            self.note_hung(&hung);
             for server in hung.into_iter().map(|it| it.1).collect::<BTreeSet<_>>() {
                 let comparing = dependencies.compare(Trouble {
                     was_connected: true,
@@ -383,15 +382,6 @@ impl Shared {
             }
             // The search may have had to read the kernel's table of all sockets.
             tokio::time::sleep((took * 50).min(UPLINK_INTERVAL * 5)).await;
-        }
-    }
-
-    /// Counts hung connections as failures of their configured source addresses.
-    fn note_hung(&self, hung: &BTreeSet<(SocketAddr, SocketAddr)>) {
-        let config = self.config.load();
-        let paths: BTreeSet<_> = hung.iter().map(|(local, server)| (local.ip(), *server)).collect();
-        for (source, server) in paths.iter().filter(|it| is_source_address(&config, it.0)) {
-            self.health.note_source(self.me, *source, *server, Some("an open connection hangs"));
         }
     }
 

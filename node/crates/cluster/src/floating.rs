@@ -14,7 +14,6 @@ mod owner;
 pub mod plan;
 mod protocol;
 mod reports;
-mod sending;
 mod survey;
 mod tenure;
 mod view;

@@ -10,8 +10,7 @@ use convoy_proto::machine::probe_client::ProbeClient;
 use convoy_proto::machine::probe_server::{Probe, ProbeServer};
 use convoy_proto::machine::{
     CheckReply, CheckRequest, DefaultSourceReply, DefaultSourceRequest, IdentifyReply,
-    IdentifyRequest, LookupRequest, MachineReport, ObserveReply, ObserveRequest, ProcessReply,
-    ProcessRequest, ReportRequest,
+    IdentifyRequest, LookupRequest, MachineReport, ProcessReply, ProcessRequest, ReportRequest,
 };
 use convoy_state::api::{Meta, Peers};
 use convoy_state::health::{Answer, MachineHealth};
@@ -72,14 +71,6 @@ impl Probe for ProbeService {
 
     async fn check(&self, request: Request<CheckRequest>) -> Result<Response<CheckReply>, Status> {
         self.monitor()?.answer(request.into_inner()).await.map(Response::new)
-    }
-
-    async fn observe(
-        &self,
-        request: Request<ObserveRequest>,
-    ) -> Result<Response<ObserveReply>, Status> {
-        self.monitor()?.receive(request.into_inner());
-        Ok(Response::new(ObserveReply {}))
     }
 
     async fn lookup(&self, request: Request<LookupRequest>) -> Result<Response<Replies>, Status> {

@@ -315,7 +315,7 @@ impl Destination {
     fn dispatch(&mut self, ctx: &mut Context<Self>) {
         let QueueContext { shared, name, .. } = &*self.queue;
         let is_moving = |source| shared.routing.egress.is_about_to_move(source);
-        if shared.store.in_flight.holds(name, is_moving) || shared.waves.is_leaving() {
+        if shared.store.in_flight.holds(name, is_moving) {
             return self.refusals.add(WaitFor::Handover, Some(monotonic() + HANDOVER_POLL));
         }
         if let Some(lookup) = self.rollup.look_up(&self.queue, &self.lanes) {

@@ -484,8 +484,7 @@ impl Delivery {
     pub fn count_bounce(&self, row: &convoy_message::Record) {
         let waves = &self.shared.waves;
         if let Some(sum) = waves::mail::bounce_by_mail(row, &self.shared.config.load()) {
-            waves.tally.lock().add(sum);
-            waves.failures.notify_one();
+            waves.add(sum);
         }
     }
 

@@ -116,6 +116,8 @@ pub(crate) struct ConnectionScope {
     pub(crate) shareable: Option<Shareable>,
     /// The nodes that the connection was opened with, unless delivery knows of no nodes.
     pub(crate) node_path: Option<NodePath>,
+    /// The id of the latest hold that was known when that path was chosen.
+    pub(crate) known_wave: u64,
     /// Counts the connection as open on that path.
     pub(crate) open_mark: Option<Arc<()>>,
     /// When the cluster last heard of a message that the connection has delivered.

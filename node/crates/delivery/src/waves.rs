@@ -5,15 +5,13 @@
 //! of one hold is called a *wave*, as in a wave of refusals.
 //!
 //! Each node counts its attempts (`tally`) and sends the counts to the leader of the meta group
-//! (`judge`). The leader's `detector` compares failure rates, and holds as little mail as explains
-//! them: that of one node or source address (`origins`), or that of some senders to some receivers
-//! (`rates`, `groups`). A session waits for the leader's answer before it bounces a recipient, so a
-//! faster mailing does not bounce more recipients before the hold begins.
+//! (`judge`), whose `detector` opens with the rules. A session waits for the leader's answer before
+//! it bounces a recipient, so a faster mailing does not bounce more recipients before the hold begins.
 //!
-//! The mail of a held node or address is sent from another one. Other held mail waits, and `ruling`
-//! decides whether each further refusal bounces or waits too. Waiting mail is scheduled for the
-//! time at which the wave expires, so it leaves even if nothing releases it. Every node updates the
-//! wave with its own results (`progress`), and reschedules test deliveries and released mail so
+//! The mail of a held node or address takes another path (`routing`). Other held mail waits, and
+//! `ruling` decides whether each further refusal bounces or waits too. Waiting mail is scheduled for
+//! the time at which the wave expires, so it leaves even if nothing releases it. Every node updates
+//! the wave with its own results (`progress`), and reschedules test deliveries and released mail so
 //! that they are sent at once (`crate::bulk::wave_mail`).
 
 mod detector;
@@ -24,7 +22,9 @@ pub(crate) mod mail;
 pub(crate) mod origins;
 pub(crate) mod progress;
 pub(crate) mod rates;
+pub(crate) mod routing;
 pub(crate) mod ruling;
+mod silence;
 #[cfg(test)]
 mod simulation;
 pub(crate) mod tally;
@@ -34,9 +34,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_base::id::GroupId;
 use convoy_base::serial::Mutex;
 use convoy_config::Config;
-use convoy_proto::waves::{Wave, WaveState};
+use convoy_proto::waves::{Attempts, Wave, WaveState};
 use convoy_state::api::{Meta, PastDeliveries, Peers, put_wave};
 use convoy_state::meta::model::Cluster;
 use tokio::sync::{Notify, watch};
@@ -48,8 +49,6 @@ use self::tally::Tally;
 
 /// Timeout for a lookup in the history, a call to the leader and a change of a row.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a held node sends nothing, in case its partitions do not move.
-const HANDOVER: Duration = Duration::from_secs(15);
 /// Held mail comes due over this time, so that few rows of a queue have the same due time.
 pub(crate) const DUE_SPREAD: Duration = Duration::from_secs(60);
 
@@ -100,25 +99,21 @@ impl Waves {
         self.ports.get().map_or(0, |ports| ports.meta.me().0)
     }
 
-    /// Whether this node has just been held, so that its mail waits for its partitions to move.
-    pub(crate) fn is_leaving(&self) -> bool {
-        let is_new = |wave: &Wave| {
-            let now = Timestamp::now();
-            wave.holds_node(self.me(), now.0) && now.since(Timestamp(wave.started_at)) < HANDOVER
-        };
-        self.rows().iter().any(|wave| wave.origin().is_some() && is_new(wave))
+    /// Keeps a sum for the leader.
+    pub(crate) fn add(&self, sum: Attempts) {
+        let has_failures = !sum.failures.is_empty();
+        self.tally.lock().add(sum, Timestamp::now());
+        if has_failures {
+            self.failures.notify_one();
+        }
     }
 
-    /// Sends the leader the attempts that wait, if it needs them. Successes alone matter only with
-    /// `hold-failing-mail` and during a trial.
+    /// Sends the leader the attempts that wait. On the leader, this also lets time pass.
     pub(crate) async fn report(&self, config: &Config) {
-        let ((has_failures, has_successes), is_full) = {
-            let tally = self.tally.lock();
-            (tally.has_unreported(), tally.is_full())
-        };
-        let is_trial = |wave: &Wave| wave.is_trial && wave.state() == WaveState::Active;
-        let is_wanted = || is_full || self.hold_all(config) || self.rows().iter().any(is_trial);
-        if (has_failures || has_successes && is_wanted())
+        let meta = self.ports.get().map(|ports| &ports.meta);
+        let leads = meta.is_some_and(|meta| meta.leader(GroupId::META) == Some(meta.me()));
+        let has_unreported = self.tally.lock().has_unreported();
+        if (leads || has_unreported)
             && let Err(error) = self.ask(config, Vec::new()).await
         {
             tracing::debug!("cannot report attempts to the leader: {error}");

@@ -32,9 +32,8 @@ pub struct Observation {
     pub is_from_dns: bool,
     /// How the attempt was made.
     pub path: NodePath,
-    /// Why the attempt has failed or is overdue, or `None` if the server has accepted a message.
-    /// The text names no recipient.
-    pub error: Option<String>,
+    /// Whether the attempt has failed or is overdue. Otherwise the server has accepted a message.
+    pub has_failed: bool,
 }
 
 /// The lookups of one node. A node that does not answer yields temporary errors.
@@ -62,8 +61,8 @@ pub trait Nodes: Send + Sync + 'static {
     /// This node.
     fn me(&self) -> NodeId;
 
-    /// This node and the reachable ones that can look up and connect for it. Those that are not
-    /// blamed for failed deliveries come first. Among equals, this node precedes the others, whose
+    /// This node and the reachable ones that can look up and connect for it. Those without an
+    /// outage come first. Among equals, this node precedes the others, whose
     /// order is stable. This call is cheap.
     fn senders(&self) -> Vec<NodeId>;
 

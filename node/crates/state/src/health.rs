@@ -6,10 +6,8 @@
 mod acceptance;
 mod judgement;
 mod process;
-mod sources;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,8 +21,6 @@ use convoy_proto::machine::{
 pub use self::judgement::{Fitness, Hindrance, Job, Judgement};
 use self::judgement::{Pair, Reports};
 pub use self::process::Process;
-pub use self::sources::SourceResult;
-use self::sources::Sources;
 use crate::watchdog::Watchdog;
 
 /// A node that has not answered for this long has no report.
@@ -108,7 +104,6 @@ pub struct MachineHealth {
     readiness_checks: Mutex<[Option<Instant>; 2]>,
     /// Since when a fault has made this node refuse mail that another accepts.
     refusing_since: Mutex<Option<Instant>>,
-    sources: Mutex<Sources>,
     watchdog: Watchdog,
     process: Process,
 }
@@ -217,23 +212,6 @@ impl MachineHealth {
     /// The fault of this node's machine that concerns its replica of `group`.
     pub fn own_impairment(&self, group: GroupId) -> Option<Impairment> {
         judgement::impairments(&self.own.lock(), group).next().cloned()
-    }
-
-    /// Records the result of real mail to `host` from the configured address `source`, which `node`
-    /// has. Without an `error`, a message was accepted. This call is cheap.
-    pub fn note_source(&self, node: NodeId, source: IpAddr, host: SocketAddr, error: Option<&str>) {
-        self.sources.lock().note(node, source, host, error);
-    }
-
-    /// Records that `host` serves `domain`. In later calls of [`Self::note_source`], the hosts of
-    /// one domain count as one receiver.
-    pub fn note_domain(&self, host: SocketAddr, domain: &str) {
-        self.sources.lock().note_domain(host, domain);
-    }
-
-    /// Removes and returns the results of [`Self::note_source`], the oldest first.
-    pub fn take_source_results(&self) -> Vec<SourceResult> {
-        self.sources.lock().take()
     }
 
     /// Records that a client has asked whether this node is ready. A burst counts once.

@@ -83,12 +83,14 @@ pub(crate) async fn declare_hold(
 ) {
     loop {
         let waves = Arc::clone(cluster.borrow_and_update().waves());
-        let hold = waves.iter().find(|wave| wave.holds_node(me.0, Timestamp::now().0));
-        monitor.declare(Dependency::Held, hold.map(|it| format!("is held by wave {}", it.id)));
-        let detail = |it: &Wave| {
-            format!("cannot deliver what other nodes can: {}: {}", it.evidence, it.reply)
+        let now = Timestamp::now().0;
+        let whole = waves.iter().find(|wave| wave.holds_node(me.0, now));
+        monitor.declare(Dependency::Held, whole.map(|it| format!("is held by wave {}", it.id)));
+        let is_own = |it: &&Wave| it.is_active(now) && !it.is_trial && it.node() == Some(me.0);
+        let detail = |Wave { id, evidence, reply, .. }: &Wave| {
+            format!("cannot deliver what other nodes can (wave {id}): {evidence}: {reply}")
         };
-        monitor.declare(Dependency::Host, hold.filter(|it| !it.is_trial).map(detail));
+        monitor.declare(Dependency::Host, waves.iter().rfind(is_own).map(detail));
         if let Ok(Err(_)) = tokio::time::timeout(INTERVAL, cluster.changed()).await {
             return;
         }

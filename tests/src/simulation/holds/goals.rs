@@ -41,12 +41,15 @@ pub(super) struct Observations {
     pub(super) named_nodes: BTreeSet<String>,
     /// The names and subjects of all findings, after each change.
     pub(super) findings: Vec<(Instant, String)>,
+    /// The name and subject of each finding that has been listed.
+    pub(super) subjects: BTreeSet<String>,
 }
 
 impl Incident {
     /// How long after the last submission the goals are decided.
     pub(super) fn drain_time(&self) -> Duration {
         match self.group {
+            _ if self.comparison.is_some() => 2 * super::comparison::ALLOWED_DELAY,
             group if group.is_node() => NODE_DELAY,
             group if group.is_harmless() => BYSTANDER_DELAY,
             group if group.is_deferred() => RETRY_TIME,

@@ -18,6 +18,10 @@ pub(super) enum Group {
     Node,
     /// The same, at every second receiver.
     NodeAtHalf,
+    /// The same as `Node`, for two nodes.
+    TwoNodes,
+    /// Mail from one address of a pool, at all receivers.
+    PoolAddress,
     /// Mail to a server that hosts several domains.
     Server,
     /// Mail to one domain of such a server.
@@ -54,7 +58,12 @@ const HARMLESS: &[Group] = &[
 
 impl Group {
     pub(super) fn is_node(self) -> bool {
-        NODE_FAULTS.contains(&self)
+        NODE_FAULTS.contains(&self) || self == Self::TwoNodes
+    }
+
+    /// Whether the mail fails because of where it comes from.
+    pub(super) fn is_origin(self) -> bool {
+        self.is_node() || self == Self::PoolAddress
     }
 
     /// Whether nothing is wrong, so that there is nothing to repair.
@@ -82,6 +91,19 @@ pub struct Incident {
     pub(super) duration: Duration,
     /// How long the fault lasts after the last submission.
     pub(super) aftermath: Duration,
+    /// What only an incident has that is run with holds and without.
+    pub(super) comparison: Option<Comparison>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Comparison {
+    /// Whether this is the run without holds.
+    pub(super) is_baseline: bool,
+    /// Whether the faults are repaired and return, twice.
+    pub(super) flaps: bool,
+    pub(super) has_jobs: bool,
+    /// The reply to `RCPT` of a second receiver that fails.
+    pub(super) second: Option<Reply>,
 }
 
 impl Incident {
@@ -102,6 +124,19 @@ impl Incident {
         Self { aftermath, ..Self::among(seed, &[group], rng) }
     }
 
+    /// The incident of a seed with any reply, which is compared with a run without holds.
+    #[must_use]
+    pub fn draw_any(seed: u32, is_baseline: bool) -> Self {
+        let rng = &mut StdRng::seed_from_u64(seed.into());
+        let more = &[Group::TwoNodes, Group::PoolAddress];
+        let row = one_of(rng, &[NODE_FAULTS, more, OTHER_FAULTS]);
+        let incident = Self::among(seed, row, rng);
+        let (reply, second) = (Reply::any(rng), rng.random_bool(0.3).then(|| Reply::any(rng)));
+        let (flaps, has_jobs) = (rng.random_bool(0.3), rng.random_bool(0.5));
+        let comparison = Some(Comparison { is_baseline, flaps, has_jobs, second });
+        Self { reply, comparison, rate: incident.rate.min(4), ..incident }
+    }
+
     fn among(seed: u32, row: &[Group], rng: &mut StdRng) -> Self {
         let (group, node) = (one_of(rng, row), rng.random_range(0..NODES));
         let (rate, seconds) = match (rng.random_bool(0.5), group.is_node()) {
@@ -111,7 +146,7 @@ impl Incident {
             (false, _) => (1, rng.random_range(120..=180)),
         };
         let stages: &[Stage] = match group {
-            Group::Node | Group::NodeAtHalf => {
+            Group::Node | Group::NodeAtHalf | Group::TwoNodes | Group::PoolAddress => {
                 &[Stage::Greeting, Stage::Mail, Stage::Rcpt, Stage::Dot]
             }
             Group::Server | Group::Route | Group::Sender => &[Stage::Mail, Stage::Rcpt, Stage::Dot],
@@ -126,7 +161,7 @@ impl Incident {
         // The reply comes last, so that a new example changes nothing else.
         let (stage, reply) = (one_of(rng, stages), Reply::draw(rng, group));
         let (duration, aftermath) = (Duration::from_secs(seconds), Duration::ZERO);
-        Self { seed, group, node, stage, reply, rate, duration, aftermath }
+        Self { seed, group, node, stage, reply, rate, duration, aftermath, comparison: None }
     }
 
     /// Whether the incident can concern the receiver with this number.
@@ -140,7 +175,11 @@ impl fmt::Display for Incident {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { group, node, stage, reply, rate, duration, .. } = self;
         write!(f, "{rate} messages/s, {group:?}")?;
-        if group.is_node() {
+        if let Some(Comparison { flaps, has_jobs, second, .. }) = self.comparison {
+            let second = second.map(|it| it.text);
+            write!(f, " (flaps: {flaps}, jobs: {has_jobs}, second fault: {second:?})")?;
+        }
+        if group.is_origin() {
             write!(f, " (node {node})")?;
         }
         write!(f, " for {duration:?} at {stage:?}: {} [{}]", reply.text, reply.reading)

@@ -13,9 +13,11 @@ pub(super) const RECEIVERS: u8 = 30;
 /// The number of the first message of [`Mail::survey`].
 const SURVEY: usize = 100_000;
 /// The receivers of the groups [`Group::Server`], [`Group::Domain`] and [`Group::Route`].
-const SERVER: u8 = 0;
-const SHARED: u8 = 1;
+pub(super) const SERVER: u8 = 0;
+pub(super) const SHARED: u8 = 1;
 pub(super) const RELAY: u8 = 2;
+/// The receiver of a second fault.
+pub(super) const SECOND: u8 = 3;
 /// The sender domains. A group that has a sender has the first.
 pub(super) const SENDERS: [&str; 2] = ["news.example", "shop.example"];
 
@@ -29,14 +31,19 @@ pub(super) struct Mail {
     pub(super) is_in_group: bool,
     /// Whether the incident refuses it, from whichever address it comes.
     pub(super) is_refused: bool,
+    pub(super) receiver: u8,
+    pub(super) has_job: bool,
     sender_domain: &'static str,
 }
 
 impl Mail {
     /// Two messages to each receiver. For the second, this node has looked up the MX host.
     pub(super) fn survey(node: u8) -> Vec<Self> {
-        let all = (0..RECEIVERS).chain(0..RECEIVERS).filter_map(|it| domains(it).next());
-        let mail = |(number, domain)| Self {
+        let all =
+            (0..RECEIVERS).chain(0..RECEIVERS).filter_map(|it| Some((it, domains(it).next()?)));
+        let mail = |(number, (receiver, domain))| Self {
+            receiver,
+            has_job: false,
             number,
             node,
             to: format!("reader{number}@{domain}"),
@@ -64,16 +71,19 @@ impl Mail {
         let group = incident.group;
         let is_in_group = number.is_multiple_of(if group == Group::DeadAddresses { 25 } else { 2 });
         let is_refused = match group {
-            Group::Node | Group::NodeAtHalf | Group::FlakyReceivers => false,
+            _ if group.is_origin() || group == Group::FlakyReceivers => false,
             Group::BoughtList => is_in_group && rng.random_bool(0.4),
             _ => is_in_group,
         };
+        let has_second = incident.comparison.is_some_and(|it| it.second.is_some());
+        // A sixth of the mail is for the receiver of a second fault.
+        let is_second = has_second && number % 6 == 1;
         loop {
             let (node, sender) = (rng.random_range(0..NODES), rng.random_range(0..SENDERS.len()));
-            let receiver = rng.random_range(0..RECEIVERS);
+            let receiver = if is_second { SECOND } else { rng.random_range(0..RECEIVERS) };
             let (position, domain) = domains(receiver).enumerate().choose(rng).expect("it has one");
             let belongs = match group {
-                Group::Node | Group::NodeAtHalf => own.contains(&receiver),
+                Group::Node | Group::NodeAtHalf | Group::TwoNodes => own.contains(&receiver),
                 Group::Server => receiver == SERVER,
                 Group::Domain
                 | Group::ClosedCompany
@@ -81,11 +91,11 @@ impl Mail {
                 | Group::SlowDomain => receiver == SHARED && position == 0,
                 Group::Route => receiver == RELAY,
                 Group::Sender | Group::BoughtList => sender == 0,
-                Group::DeadAddresses => is_in_group,
+                Group::DeadAddresses | Group::PoolAddress => is_in_group,
                 Group::RejectedCampaign => is_in_group && sender == 0,
                 Group::FlakyReceivers => incident.reaches(receiver),
             };
-            if belongs == is_in_group {
+            if belongs == is_in_group || is_second && group != Group::Sender {
                 let to = format!("reader{number}@{domain}");
                 return Self {
                     number,
@@ -93,6 +103,8 @@ impl Mail {
                     to,
                     is_in_group,
                     is_refused,
+                    receiver,
+                    has_job: incident.comparison.is_some_and(|it| it.has_jobs),
                     sender_domain: SENDERS[sender],
                 };
             }

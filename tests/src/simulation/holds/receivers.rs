@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use super::incident::{Group, Incident};
-use super::mail::{RECEIVERS, RELAY, SENDERS, domains, number_in};
+use super::mail::{RECEIVERS, RELAY, SECOND, SENDERS, domains, number_in};
 use crate::dns::{Entry, Zone};
 use crate::middlebox::fault::{Misbehaviour, Stage};
 use crate::network::Network;
@@ -45,7 +45,7 @@ pub(super) struct Receivers {
     _sinks: Vec<Sink>,
 }
 
-fn address(receiver: u8) -> Ipv4Addr {
+pub(super) fn address(receiver: u8) -> Ipv4Addr {
     Ipv4Addr::new(203, 0, 113, receiver + 1)
 }
 
@@ -57,7 +57,11 @@ pub(super) fn routes() -> String {
 
 impl Receivers {
     /// Starts the receivers, and one more for the DSNs to the senders.
-    pub(super) async fn start(incident: &Incident, network: &Network) -> Result<Self> {
+    pub(super) async fn start(
+        incident: &Incident,
+        network: &Network,
+        failing: &[IpAddr],
+    ) -> Result<Self> {
         let (zone, log, mut sinks) = (Zone::with_ttl(300), Arc::default(), Vec::new());
         let hosted = (0..RECEIVERS).map(|number| domains(number).collect::<Vec<_>>());
         for (number, names) in (0..).zip(hosted.chain([SENDERS.map(str::to_owned).to_vec()])) {
@@ -70,7 +74,7 @@ impl Receivers {
             let receiver = Receiver {
                 number,
                 incident: incident.clone(),
-                failing_node: incident.group.is_node().then(|| network.address(incident.node)),
+                failing: failing.to_vec(),
                 log: Arc::clone(&log),
             };
             let mut behaviour = Behaviour::new(Tls::NotOffered);
@@ -89,7 +93,8 @@ impl Receivers {
 struct Receiver {
     number: u8,
     incident: Incident,
-    failing_node: Option<IpAddr>,
+    /// The clients that are refused.
+    failing: Vec<IpAddr>,
     log: Arc<Mutex<Log>>,
 }
 
@@ -101,11 +106,18 @@ impl Receiver {
     /// The reply, if the incident refuses this connection at this stage.
     fn refusal(&self, connection: u32, stage: Stage) -> Option<String> {
         let (incident, mut log) = (&self.incident, self.log());
+        let (client, message) = log.sessions[connection as usize];
+        let second = incident.comparison.and_then(|it| it.second);
+        if let Some(reply) =
+            second.filter(|_| log.is_failing && (self.number, stage) == (SECOND, Stage::Rcpt))
+        {
+            log.refusals.extend(message.map(|it| (it, client)));
+            return Some(reply.text.to_owned());
+        }
         if !log.is_failing || !incident.reaches(self.number) {
             return None;
         }
-        let (client, message) = log.sessions[connection as usize];
-        let is_hit = self.failing_node == Some(client)
+        let is_hit = self.failing.contains(&client)
             || message.is_some_and(|it| log.unwanted.contains(&it))
             || incident.group == Group::FlakyReceivers && rand::random_bool(0.25);
         if !is_hit || stage != incident.stage {
@@ -150,7 +162,7 @@ impl Observer for Receiver {
 
     /// Closes a connection from before the incident, with which a node would avoid the greeting.
     fn misbehaviour(&self, peer: SocketAddr, stage: Stage) -> Option<Misbehaviour> {
-        let is_hit = self.failing_node == Some(peer.ip()) && self.incident.reaches(self.number);
+        let is_hit = self.failing.contains(&peer.ip()) && self.incident.reaches(self.number);
         let is_past_greeting = (self.incident.stage, stage) == (Stage::Greeting, Stage::Mail);
         (is_hit && is_past_greeting && self.log().is_failing).then_some(Misbehaviour::Drop)
     }

@@ -4,6 +4,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::incident::Group;
+use crate::middlebox::fault::Stage;
 use crate::simulation::plan::one_of;
 
 const EXAMPLES: &str =
@@ -36,7 +37,9 @@ impl Reply {
     /// A reply for this group. That of a fault is one for which the group may be held.
     pub(super) fn draw(rng: &mut StdRng, group: Group) -> Self {
         let fits = |it: &Self| match group {
-            Group::Node | Group::NodeAtHalf => !it.has_cause(&LIMITS) && !it.is_throttling(),
+            Group::Node | Group::NodeAtHalf | Group::TwoNodes | Group::PoolAddress => {
+                !it.has_cause(&LIMITS) && !it.is_throttling()
+            }
             Group::Server | Group::Domain | Group::Route => {
                 it.is_final() && it.has_cause(&["bad-mailbox", "unknown"])
             }
@@ -59,6 +62,21 @@ impl Reply {
             !group.is_harmless() && group != Group::SlowDomain && rng.random_bool(0.2);
         let all = Self::parse(if is_invented { INVENTED } else { EXAMPLES });
         one_of(rng, &all.filter(fits).collect::<Vec<_>>())
+    }
+
+    /// Any reply. Each cause has the same chance, however many examples it has.
+    pub(super) fn any(rng: &mut StdRng) -> Self {
+        let all: Vec<_> = Self::parse(EXAMPLES).chain(Self::parse(INVENTED)).collect();
+        let mut readings: Vec<_> = all.iter().map(|it| it.reading).collect();
+        readings.dedup();
+        let reading = one_of(rng, &readings);
+        one_of(rng, &all.into_iter().filter(|it| it.reading == reading).collect::<Vec<_>>())
+    }
+
+    /// Whether it is a verdict on content or reputation, which bounces.
+    pub(super) fn is_verdict(self, stage: Stage) -> bool {
+        self.has_cause(&["content", "reputation", "listed", "blocked"])
+            || stage == Stage::Dot && self.has_cause(&["policy"])
     }
 
     fn parse(text: &'static str) -> impl Iterator<Item = Self> {

@@ -32,8 +32,10 @@ pub(super) fn keep(
     revive: &[String],
 ) -> Result<Vec<String>, String> {
     let objects = saved.objects.iter().filter_map(objects::identity).map(|it| it.1.to_owned());
-    let names = Vec::from_iter(objects.chain(saved.webhooks.iter().map(|it| value(it).name.clone())));
-    let is_known = |it: &&String| matches(it, CONFIGURATION) || names.iter().any(|name| matches(it, name));
+    let names =
+        Vec::from_iter(objects.chain(saved.webhooks.iter().map(|it| value(it).name.clone())));
+    let is_known =
+        |it: &&String| matches(it, CONFIGURATION) || names.iter().any(|name| matches(it, name));
     if let Some(unknown) = revive.iter().find(|it| !is_known(it)) {
         return Err(format!("nothing was restored: the backup has no `{unknown}` to revive"));
     }

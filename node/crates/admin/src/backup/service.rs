@@ -182,7 +182,8 @@ impl Service {
         objects::check_same_tenants(&saved, &current).map_err(Status::failed_precondition)?;
         let keys = self.ports.runtime.config().sealing.keys.clone();
         off_thread(move || {
-            let kept = super::later_changes::keep(&mut saved, &current, &revive).map_err(Status::not_found)?;
+            let kept = super::later_changes::keep(&mut saved, &current, &revive)
+                .map_err(Status::not_found)?;
             for warning in webhooks::open_urls(&mut saved, &keys) {
                 tracing::warn!("{warning}");
             }

@@ -54,12 +54,14 @@ pub(super) fn join_outages(all: &mut [HealthFinding]) {
 }
 
 /// A critical fault of the cluster puts all mail at risk. So does one that will soon be critical,
-/// whereas the other nodes take over from one that is down.
+/// whereas the other nodes take over from one that is down. A hold explains the warnings about
+/// the mail that it concerns, so it precedes them.
 fn harm(one: &HealthFinding) -> (u8, u64, i32, bool, bool) {
     let risk = match !one.is_advisory && one.level() == HealthLevel::Critical {
-        true if one.is(Kind::NodeDown) => 1,
-        true => 3,
-        false => 2 * u8::from(one.is_urgent),
+        true if one.is(Kind::NodeDown) => 2,
+        true => 4,
+        false if one.is_urgent => 3,
+        false => u8::from(one.is(Kind::RefusalWave) || one.is(Kind::DestinationUnreachable)),
     };
     let area = one.area();
     (risk, one.recipients, one.level, area == Some(Area::Sending), area != Some(Area::Link))

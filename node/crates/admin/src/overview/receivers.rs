@@ -7,15 +7,17 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use convoy_base::clock::Timestamp;
 use convoy_config::Config;
 use convoy_config::model::reply_table::{Cause, Echoes, is_negative};
+use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_proto::admin::{HealthFinding, ProviderOverview};
 use convoy_proto::backlog::Trouble;
 use convoy_proto::finding::Kind;
 use convoy_proto::format::shell_word;
 use convoy_proto::labels::{BOUNCED, DEFERRED};
 use convoy_proto::shaping::controller::Phase;
-use convoy_proto::waves::Wave;
+use convoy_proto::waves::{ReplyKind, Wave, WaveScope, WaveState};
 use convoy_state::meta::shaping::Controllers;
 
 use super::trouble;
@@ -30,7 +32,9 @@ const BREAKER_MS: u64 = 15 * 60_000;
 /// What the providers are judged against.
 pub(super) struct Setting<'a> {
     pub(super) config: &'a Config,
+    /// The waves that get a finding here, and all stored ones.
     pub(super) waves: &'a [Wave],
+    pub(super) all_waves: &'a [Wave],
     pub(super) controllers: &'a Controllers,
     /// Tells whether mail to a provider can still leave from an address.
     pub(super) is_in_use: &'a dyn Fn(&ProviderOverview, IpAddr) -> bool,
@@ -40,6 +44,26 @@ pub(super) struct Setting<'a> {
 }
 
 impl Setting<'_> {
+    /// The hold on an origin or on several providers that explains a provider's recent failures.
+    fn hold_for(&self, provider: &ProviderOverview) -> Option<&Wave> {
+        let ProviderOverview { name, last_error: error, .. } = provider;
+        let is_alike = |kind: &ReplyKind| match is_negative(error) {
+            true if !error.starts_with(&kind.code.to_string()) => false,
+            true => self.config.read_reply(error, &Echoes::default()).cause.name() == kind.cause,
+            false => kind.code == 0 && !error.is_empty(),
+        };
+        let has_provider = |wave: &Wave| match wave.origin() {
+            Some(origin) => origin.provider.is_empty() || origin.provider == *name,
+            None => wave.provider().is_empty() && wave.state() != WaveState::Confirmed,
+        };
+        self.all_waves.iter().rfind(|it| {
+            (it.is_active(self.now_ms) || !it.is_trial)
+                && Timestamp(self.now_ms).since(Timestamp(it.end())) < RECENT_WINDOW
+                && has_provider(it)
+                && it.kinds.iter().any(is_alike)
+        })
+    }
+
     /// The cause that the provider's reply gives, if that is a fault of the mail or of its list.
     fn senders_fault(&self, provider: &ProviderOverview) -> Option<(Cause, &'static str)> {
         let cause = self.config.read_reply(&provider.last_error, &Echoes::default()).cause;
@@ -64,7 +88,12 @@ pub(super) fn add(
     let least = trouble::least_harm(providers.iter().map(|it| volume(it) + it.delivered).sum());
     let (mut of_sources, mut by_cause) =
         (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut of_holds = BTreeMap::<u64, u64>::new();
     for one in providers {
+        if let Some(hold) = at.hold_for(one) {
+            *of_holds.entry(hold.id).or_default() += volume(one);
+            continue;
+        }
         let unusable = unusable_sources(one, volume(one) + one.delivered >= least, at);
         let is_by_source = is_explained_by(one, &unusable);
         for (address, state) in unusable {
@@ -83,7 +112,14 @@ pub(super) fn add(
     let is_new_trip =
         |it: &HealthFinding| it.is(Kind::BreakerTripped) && at.now_ms < it.since_ms + BREAKER_MS;
     let has_tripped = others.iter().any(is_new_trip);
-    others.extend(at.waves.iter().map(|one| wave(one, providers)));
+    for new in at.waves.iter().map(|one| wave(one, providers, of_holds.get(&one.id))) {
+        // An address that is held at several providers has one finding.
+        let is_same = |it: &&mut HealthFinding| it.name == new.name && it.subject == new.subject;
+        match others.iter_mut().find(is_same) {
+            Some(known) => known.recipients += new.recipients,
+            None => others.push(new),
+        }
+    }
     let held = || at.waves.iter().filter_map(Wave::origin);
     of_sources.retain(|address, _| held().all(|it| it.source != *address));
     others.extend(of_sources.into_iter().map(|(address, places)| source(&address, &places)));
@@ -167,15 +203,21 @@ fn common_cause((cause, words): (Cause, &str), all: &[(&ProviderOverview, u64)])
     finding.harming(all.iter().map(|it| it.1).sum()).with_step("run `mtactl report --by job`")
 }
 
-fn wave(wave: &Wave, providers: &[ProviderOverview]) -> HealthFinding {
+fn wave(wave: &Wave, providers: &[ProviderOverview], harmed: Option<&u64>) -> HealthFinding {
     let scope = wave.scope.clone().unwrap_or_default();
     let provider = providers.iter().find(|one| one.name == scope.provider);
-    let statement = format!("refusal wave {} holds mail to {scope}", wave.id);
-    let finding =
-        Kind::RefusalWave.of(scope, statement).with_details(&wave.evidence).since(wave.started_at);
+    let (subject, statement) = match wave.origin() {
+        Some(WaveScope { source, .. }) => (source.clone(), "avoids the path"),
+        None => (scope.to_string(), "holds mail"),
+    };
+    let statement = format!("refusal wave {} {statement} to {scope}", wave.id);
+    let finding = Kind::RefusalWave
+        .of(subject, statement)
+        .with_details(&wave.evidence)
+        .since(wave.started_at);
     let finding = finding.with_details(&quote(&wave.reply));
     finding
-        .harming(provider.map_or(0, |one| one.queued_recipients))
+        .harming(harmed.copied().or(provider.map(|one| one.queued_recipients)).unwrap_or(0))
         .with_step("run `mtactl wave list`")
 }
 

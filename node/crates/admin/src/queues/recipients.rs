@@ -41,7 +41,8 @@ pub(crate) fn list(
     }
     let ports = Arc::clone(ports);
     Ok(stream(move |items| async move {
-        let is_checked = scope == Scope::Everywhere && (request.is_preview || !shows(request.action()));
+        let is_checked =
+            scope == Scope::Everywhere && (request.is_preview || !shows(request.action()));
         if is_checked {
             super::names::check_queue(&ports, request.filter.as_ref()).await?;
         }

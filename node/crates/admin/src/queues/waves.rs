@@ -13,7 +13,7 @@ use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_proto::backlog::{
     ConfirmWavesRequest, HoldReplyRequest, ListWavesReply, WaveChangeReply,
 };
-use convoy_proto::waves::{Wave, WaveScope, WaveState};
+use convoy_proto::waves::{EndCause, Wave, WaveScope, WaveState};
 use convoy_state::api::put_wave;
 use convoy_state::meta::model::Cluster;
 use futures_util::future::join_all;
@@ -61,8 +61,7 @@ pub(crate) fn rows(ports: &Ports) -> Arc<Vec<Wave>> {
 /// of its own, so those are left out.
 pub(crate) fn active(ports: &Ports) -> Vec<Wave> {
     let now_ms = Timestamp::now().as_millis();
-    let is_node = |it: &Wave| it.origin().is_some_and(|origin| origin.source.is_empty());
-    let is_shown = |it: &&Wave| it.is_active(now_ms) && !it.is_trial && !is_node(it);
+    let is_shown = |it: &&Wave| it.is_active(now_ms) && !it.is_trial && it.node().is_none();
     rows(ports).iter().rev().filter(is_shown).cloned().collect()
 }
 
@@ -98,12 +97,18 @@ fn check_enabled(ports: &Ports, scope: Scope) -> Result<Duration, Status> {
     })
 }
 
-pub(crate) async fn confirm(
+/// Ends the named waves. Unless they are `released`, their mail bounces if it is refused again. A
+/// hold on a node or source address is always only released.
+pub(crate) async fn end(
     ports: &Ports,
     scope: Scope,
     request: &ConfirmWavesRequest,
+    released: bool,
 ) -> Result<WaveChangeReply, Status> {
-    check_enabled(ports, scope)?;
+    // Nodes and floating addresses are held under any settings.
+    if scope == Scope::Here || rows(ports).iter().all(|it| it.origin().is_none()) {
+        check_enabled(ports, scope)?;
+    }
     let ids = match request.target.parse::<u64>() {
         Ok(id) => vec![id],
         Err(_) => {
@@ -115,8 +120,11 @@ pub(crate) async fn confirm(
     let mut reply = WaveChangeReply::default();
     for id in ids {
         let (state, ended_at) = (i32::from(WaveState::Confirmed), Timestamp::now().as_millis());
-        reply.changed |=
-            update(ports, id, |wave| Wave { state, ended_at, refuses_all: false, ..wave }).await?;
+        let ended = |wave: Wave| match released || wave.origin().is_some() {
+            true => wave.recovered(EndCause::Released, ended_at),
+            false => Wave { state, ended_at, refuses_all: false, ..wave },
+        };
+        reply.changed |= update(ports, id, ended).await?;
         reply.waves.push(find(ports, id)?);
     }
     Ok(reply)

@@ -1,4 +1,4 @@
-//! Tells a receiver's failure from this node's own when there is no other node to compare with.
+//! Tells a receiver's failure from this node's own, also when there is no other node.
 //!
 //! The node tries its *references*, a few hosts and domains that have accepted its mail before. If
 //! they fail too, the fault is probably in its own network or resolver. The references are saved in
@@ -114,7 +114,8 @@ impl Inner {
         join_all(hosts.map(greet)).await.into_iter().find(Result::is_ok).unwrap_or(first)
     }
 
-    /// The outage of a path on which all references have stopped working. It moves no work.
+    /// The outage of a path on which all references have stopped working. It is the node's own if
+    /// one of them greets another node.
     pub(super) async fn check_path(&self, path: Path, since: Instant) -> Option<Outage> {
         let split = || -> (Vec<Reference>, Vec<Reference>) {
             self.references.lock().hosts().into_iter().partition(|it| Path::to(it.host) == path)
@@ -127,17 +128,34 @@ impl Inner {
         if on_path.is_empty() || !(is_broad || self.is_alone()) {
             return None;
         }
+        let hosts: Vec<_> = on_path.iter().take(2).map(|it| Target::Host(it.host)).collect();
         let Err(error) = self.first_working(on_path, since).await else {
             self.references.lock().forget_failures(path);
             return None;
         };
         let is_total = is_broad && self.first_working(others, since).await.is_err();
-        if split().0.iter().any(|it| it.at > Some(since)) {
+        let mut is_own = false;
+        for host in &hosts {
+            is_own = is_own || self.find_witness(self.deps.me, host).await.is_some();
+        }
+        // An outage of all nodes may have ended between the checks.
+        let has_returned = |it: &Reference| self.greets(it.host, it.source, 2 * TICK);
+        let on_path = split().0;
+        if on_path.iter().any(|it| it.at > Some(since))
+            || is_own && join_all(on_path.iter().map(has_returned)).await.iter().any(Result::is_ok)
+        {
             return None;
         }
+        // Many nodes lack IPv6 and deliver nearly all mail.
+        let is_total = is_total && !(is_own && path.is_ipv6);
         let dependency = if is_total { Dependency::Uplink } else { Dependency::Route };
         let detail = format!("cannot connect to mail servers on {path}, such as {error}");
-        Some(Outage { detail, is_ipv6: path.is_ipv6, ..outage(dependency, &path.to_string()) })
+        Some(Outage {
+            detail,
+            is_own,
+            is_ipv6: path.is_ipv6,
+            ..outage(dependency, &path.to_string())
+        })
     }
 }
 

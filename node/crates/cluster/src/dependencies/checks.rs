@@ -29,7 +29,7 @@ const CALL_MARGIN: Duration = Duration::from_secs(1);
 /// The number of recently reached hosts in a reply.
 const REFERENCES_MAX: usize = 8;
 /// How long the check of a host or of the resolver may take.
-pub(super) const CHECK_TIME: Duration = Duration::from_millis(2500);
+const CHECK_TIME: Duration = Duration::from_millis(2500);
 
 /// How long a check may take.
 const fn time_limit(target: &Target) -> Duration {

@@ -14,12 +14,13 @@ use convoy_proto::machine::{Dependency, Outage};
 use convoy_state::dependencies::{Target, Trouble};
 use tokio::time::sleep;
 
-use super::blame::check_interval;
 use super::path::Path;
 use super::state::{Case, Inner, Subject, TICK, outage};
 
 /// The least time between two checks of a path that works.
 const PATH_INTERVAL: Duration = Duration::from_secs(10);
+/// Most outages end within this time, so it has more checks.
+const YOUNG: Duration = Duration::from_secs(60);
 /// How long an outage lasts after the last real failure, unless the node has given up its work.
 const MEMORY: Duration = Duration::from_secs(60 * 60);
 /// How long a node stays away from its partitions so that another can try a queue.
@@ -110,7 +111,7 @@ impl Inner {
             self.update(&subject, found.clone());
             since = monotonic();
             if found.is_some() {
-                sleep(check_interval(since - opened)).await;
+                sleep(if since - opened < YOUNG { 3 * TICK } else { PATH_INTERVAL }).await;
                 continue;
             }
             if published.is_some() && matches!(subject, Subject::Path(_) | Subject::Resolver) {

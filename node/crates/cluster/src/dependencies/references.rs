@@ -1,12 +1,13 @@
-//! References: a few hosts and domains that have accepted this node's mail. A node that cannot
-//! compare itself with another asks them again. Performs no I/O.
+//! References: a few hosts and domains that have accepted this node's mail. A node that suspects
+//! its uplink or resolver asks them again. Performs no I/O.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 
 use convoy_base::clock::Instant;
+use convoy_base::id::NodeId;
+use convoy_outbound::nodes::{NodePath, Observation};
 
-use super::evidence::Evidence;
 use super::path::Path;
 
 /// The number of domains, and of hosts on each path.
@@ -37,13 +38,29 @@ pub(super) struct References {
 }
 
 impl References {
-    pub(super) fn delivered(&mut self, delivery: &Evidence) {
-        let Evidence { at, is_lookup, domain, host, source, .. } = delivery.clone();
-        if is_lookup {
-            self.add_domain(domain);
-        } else {
-            self.add_host(Reference { domain, host, source, at: Some(at) });
+    /// Takes the result of an attempt by the node `me`, which may have left from another. Returns
+    /// true if so much has failed here in a row that the cause may be common.
+    pub(super) fn note(&mut self, seen: Observation, me: NodeId, now: Instant) -> bool {
+        let Observation { domain, is_from_dns, path, has_failed } = seen;
+        let NodePath { node, source, host: Some(host), .. } = path else { return false };
+        if has_failed {
+            return node == me && self.failed(host, &domain);
         }
+        if is_from_dns {
+            self.add_domain(domain.clone());
+        }
+        if node == me {
+            self.forget_failures(Path::to(host));
+            self.add_host(Reference { domain, host, source, at: Some(now) });
+            return false;
+        }
+        // A node that has never delivered learns its references from those that it has missed.
+        let missed = Reference { domain: domain.clone(), host, source: None, at: None };
+        let is_new = self.has_failed(&missed) && self.hosts.iter().all(|it| it.host != host);
+        if is_new {
+            self.add_host(missed);
+        }
+        is_new && self.failed(host, &domain)
     }
 
     fn add_domain(&mut self, domain: String) {
@@ -54,7 +71,6 @@ impl References {
 
     fn add_host(&mut self, new: Reference) {
         let (path, mut count) = (Path::to(new.host), 1);
-        self.forget_failures(path);
         self.hosts.retain(|known| {
             let is_on_path = Path::to(known.host) == path;
             let is_distinct = known.host != new.host && known.domain != new.domain;
@@ -70,8 +86,7 @@ impl References {
         self.failures.retain(|(host, _)| Path::to(*host) != path);
     }
 
-    /// Records a failure. Returns true if so much has failed in a row that the cause may be common.
-    pub(super) fn failed(&mut self, host: SocketAddr, domain: &str) -> bool {
+    fn failed(&mut self, host: SocketAddr, domain: &str) -> bool {
         let path = Path::to(host);
         self.failures.retain(|known| Path::to(known.0) != path || known.1 != domain);
         self.failures.push_front((host, domain.to_owned()));
@@ -168,6 +183,20 @@ mod tests {
             let found = failing.map(|n| references.failed(host(n), &format!("d{n}")));
             assert_eq!(found, [false, false, expected]);
         }
+    }
+
+    #[test]
+    fn a_node_that_has_never_delivered_suspects_the_path_of_two_missed_hosts() {
+        let mut references = References::default();
+        let mut note = |node, last, has_failed| {
+            let (node, host) = (NodeId(node), Some(host(last)));
+            let path = NodePath { resolver: node, node, source: None, host };
+            let seen =
+                Observation { domain: format!("d{last}"), is_from_dns: true, path, has_failed };
+            references.note(seen, NodeId(1), convoy_base::clock::monotonic())
+        };
+        let steps = [(1, 1, true), (2, 1, false), (2, 3, true), (1, 2, true), (2, 2, false)];
+        assert_eq!(steps.map(|it| note(it.0, it.1, it.2)), [false, false, false, false, true]);
     }
 
     #[test]

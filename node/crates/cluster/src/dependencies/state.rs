@@ -20,12 +20,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::sleep_until;
 
-use super::blame::Blame;
-use super::evidence::{Attempts, Evidence};
 use super::path::Path;
 use super::references::References;
 
-/// How often evidence is passed on and judged.
+/// How often a wait looks for news.
 pub(super) const TICK: Duration = Duration::from_secs(1);
 
 /// The checks that need the other components of the node.
@@ -66,10 +64,6 @@ pub struct Monitor(pub(super) Arc<Inner>);
 pub(super) struct Inner {
     pub(super) deps: MonitorDeps,
     pub(super) components: OnceLock<Box<dyn Components>>,
-    pub(super) attempts: Mutex<Attempts>,
-    /// The evidence about other nodes that they have yet to get.
-    pub(super) batches: Mutex<HashMap<NodeId, Vec<Evidence>>>,
-    pub(super) blame: Mutex<Blame>,
     pub(super) references: Mutex<References>,
     pub(super) lookup_rounds: Rounds,
     pub(super) connection_rounds: Rounds,

@@ -257,7 +257,6 @@ impl Driver {
         let config = &self.deps.config.load().floating;
         if !Arc::ptr_eq(config, &state.config) {
             state.config = Arc::clone(config);
-            state.planner.records.retain(config);
             (state.digest, state.surveyed) = (survey::digest(config), None);
         }
     }
@@ -302,8 +301,8 @@ impl Driver {
         // The removal of a member waits for its leases, even those that no other node can take.
         let gives_up_all = state.is_ending || standing == Some(MemberLifecycle::Removing);
         let none = Addresses::new();
-        let records = &state.planner.records;
-        let is_failing = |group: &str| records.fails_on(now, group, self.me.node);
+        let failing = state.held_groups(|it| it.is_active && it.node == self.me.node);
+        let is_failing = |group: &str| failing.iter().any(|(name, _)| name == group);
         let judgement = self.deps.meta.health().judgement(self.me.node);
         let situation = Situation {
             config: &state.config,
@@ -339,7 +338,7 @@ impl Driver {
     }
 
     fn publish(&self, state: &mut State, now: Instant) {
-        let trials = state.planner.records.trials();
+        let trials = state.held_groups(|it| it.is_trial).into_iter().collect();
         let State { owner, config, locator, reports, counts, .. } = state;
         let configured = config.addresses.iter().map(|(address, group)| (*address, &group.name));
         let removed = owner.addresses().filter(|(address, _)| config.group_of(*address).is_none());

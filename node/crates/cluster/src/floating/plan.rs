@@ -1,77 +1,53 @@
 //! Decides which node should have each floating address. It does no I/O and reads no clock.
 //!
 //! Addresses move together in groups. A group moves at once if its node cannot keep it, if its node
-//! cannot accept or send the group's mail while another can, or to test whether its mail works from
-//! another node (`trial`). Any other move waits until the new node has been healthy for a while, so
+//! cannot accept or send the group's mail while another can, or if it is held on its node (see
+//! `convoy-delivery`). Any other move waits until the new node has been healthy for a while, so
 //! that a flapping node does not make addresses move back and forth.
 
 mod batch;
 mod inputs;
 mod layout;
 mod stability;
-mod trial;
 
 use std::net::IpAddr;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
 use convoy_config::settings::floating::AddressGroup;
-use convoy_proto::floating::Sending;
 use convoy_state::meta::floating::{Assignment, Batch};
 
 pub use self::inputs::{Condition, Inputs, Node};
-use self::layout::{Layout, Policy, Restriction};
+use self::layout::{Layout, Policy};
 use self::stability::Stability;
-use self::trial::Pending;
-use super::sending::Records;
+
+/// A floating address whose mail fails on a node, or has failed there a short while ago.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Held {
+    pub(super) address: IpAddr,
+    pub(super) node: NodeId,
+    pub(super) is_active: bool,
+    pub(super) is_trial: bool,
+}
 
 /// Plans the automatic assignments, and remembers how reliable each node has been.
 #[derive(Debug)]
 pub struct Planner {
     me: NodeId,
     stability: Stability,
-    pub(super) records: Records,
-    pending: Pending,
-    /// The floating addresses that are held, each with the node that it must avoid.
-    pub(super) held: Vec<(IpAddr, NodeId)>,
+    pub(super) held: Vec<Held>,
 }
 
 impl Planner {
     /// A planner on the node `me` that has not seen any node yet.
     #[must_use]
     pub fn new(me: NodeId) -> Self {
-        Self {
-            me,
-            stability: Stability::default(),
-            records: Records::default(),
-            pending: Pending::default(),
-            held: Vec::new(),
-        }
+        Self { me, stability: Stability::default(), held: Vec::new() }
     }
 
     /// Notes the nodes' conditions. Every node calls this, so that a new leader knows their past.
     pub fn observe(&mut self, now: Instant, inputs: Inputs<'_>) {
         self.stability.observe(now, inputs);
-    }
-
-    /// Begins and ends trial moves, before [`Self::plan`]. Returns the groups whose trial begins,
-    /// each with one of its errors.
-    pub(super) fn advance_trials(
-        &mut self,
-        now: Instant,
-        inputs: Inputs<'_>,
-    ) -> Vec<(String, String)> {
-        self.pending.advance(self.records.time_ms(now), inputs, &mut self.records)
-    }
-
-    /// Forgets the trial moves that were about to be made, because this node does not plan.
-    pub(super) fn stand_by(&mut self) {
-        self.pending = Pending::default();
-    }
-
-    /// What the next heartbeat says and asks about the groups' mail.
-    pub(super) fn summary(&mut self, now: Instant) -> Option<Sending> {
-        self.records.summary(now, self.pending.groups())
     }
 
     /// The changes that are due, with their records for the action log. `None` if there are none,
@@ -81,16 +57,15 @@ impl Planner {
         if self.stability.expects_report(now) {
             return None;
         }
-        let mut restrictions =
-            trial::restrictions(self.records.time_ms(now), inputs, &self.records);
-        for (address, node) in &self.held {
-            let Some(group) = inputs.config.group_of(*address) else { continue };
-            let own = restrictions.entry(group.name.to_string());
-            if let Restriction::Avoid(nodes) = own.or_insert(Restriction::Avoid(Vec::new())) {
-                nodes.push(*node);
+        let mut policy = self.stability.policy(now);
+        for Held { address, node, is_active, .. } in self.held.iter().copied() {
+            let is_there = inputs.assignments.get(&address).is_some_and(|it| it.node == node);
+            if let Some(group) = inputs.config.group_of(address).filter(|_| is_active || !is_there)
+            {
+                policy.avoided.entry(group.name.to_string()).or_default().push((node, is_active));
             }
         }
-        let layout = Layout::new(inputs, &Policy { restrictions, ..self.stability.policy(now) });
+        let layout = Layout::new(inputs, &policy);
         let decisions: Vec<_> = layout.decisions().chain(batch::unconfigured(inputs)).collect();
         Some(batch::with_records(self.me, inputs, &decisions))
             .filter(|batch| !batch.changes.is_empty())

@@ -41,7 +41,6 @@ pub(super) fn encode(claims: &Claims, report: &Report, meta_index: u64) -> proto
         renew: Some(encode_addresses(&claims.renew)),
         retain: Some(encode_addresses(&claims.retain)),
         meta_index,
-        sending: None,
         report: Some(proto::Report {
             held: Some(encode_addresses(&report.held)),
             leaving: Some(encode_addresses(&report.leaving)),

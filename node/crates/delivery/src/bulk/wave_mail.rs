@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator, QueueName};
+use convoy_config::model::reply_table::Echoes;
 use convoy_message::Reason;
-use convoy_proto::waves::{ReplyKind, Wave, WaveScope, WaveState};
+use convoy_proto::waves::{EndCause, Fault, ReplyKind, Wave, WaveScope, WaveState};
 use convoy_state::blocker::scope_of;
 use convoy_state::model::{AttemptReport, Due, Excerpt, OpenRecipient, RecipientResult};
 use futures_util::{StreamExt as _, stream};
@@ -101,9 +102,9 @@ async fn advance(shared: &SharedContext) {
             let old = before.get(&wave.id).filter(|old| !Arc::ptr_eq(old, &config));
             let next = match wave.origin() {
                 // Only mail can show whether the change has repaired a node or address.
-                Some(_) => old.map(|_| progress::ended(wave, WaveState::Recovered, now)),
+                Some(_) => old.map(|_| wave.recovered(EndCause::Configuration, now.0)),
                 None if !waves.are_on(&config) => {
-                    Some(progress::ended(wave, WaveState::Recovered, now))
+                    Some(wave.recovered(EndCause::Configuration, now.0))
                 }
                 None => old.map(|_| Wave { next_retry_at: now.0, ..wave.clone() }),
             };
@@ -123,14 +124,19 @@ pub(crate) type Queued<'a> = (&'a WaveScope, &'a Excerpt, &'a OpenRecipient);
 pub(crate) fn covers(wave: &Wave, (path, stored, one): Queued<'_>, now: Timestamp) -> bool {
     let mail = || scope_of(&stored.envelope, stored.recipient(one.recipient));
     wave.is_active(now.0)
+        && wave.fault() != Fault::Domain
         && wave.scope.as_ref().is_some_and(|it| it.has_path(path) && it.has_envelope(&mail()))
 }
 
 /// Whether a recipient waits for this wave.
 fn holds(shared: &SharedContext, wave: &Wave, queued: Queued<'_>, now: Timestamp) -> bool {
-    let (path, stored, one) = queued;
-    let passes =
-        || shared.waves.tally.lock().passes(wave, kind_of(&stored.envelope, &path.provider));
+    let (_, stored, one) = queued;
+    let domain = || stored.recipient(one.recipient).address.domain_key();
+    let passes = || shared.waves.tally.lock().passes(wave, (kind_of(&stored.envelope), &domain()));
+    if wave.origin().is_some() {
+        let is_held = one.reason == Some(Reason::WaveHeld) && wave.is_active(now.0);
+        return is_held && !wave.is_trial && may_be_of(shared, wave, queued);
+    }
     covers(wave, queued, now)
         && match one.reason {
             Some(Reason::WaveHeld) => one.last.as_ref().is_some_and(|it| wave.has_text(&it.reply)),
@@ -138,26 +144,51 @@ fn holds(shared: &SharedContext, wave: &Wave, queued: Queued<'_>, now: Timestamp
         }
 }
 
+/// Whether a recipient's last attempt may have met the fault of a wave. The queue does not store
+/// from which address it was made.
+fn may_be_of(shared: &SharedContext, wave: &Wave, (path, stored, one): Queued<'_>) -> bool {
+    let (Some(scope), Some(last), config) = (&wave.scope, &one.last, shared.config.load()) else {
+        return false;
+    };
+    let sources = config.source_hosts(&stored.recipient(one.recipient).queue.vmta);
+    let has_path = if scope.is_origin() {
+        [path.provider.as_str(), ""].contains(&scope.provider.as_str())
+            && (scope.source.is_empty()
+                || sources.iter().any(|it| it.address.to_string() == scope.source))
+    } else {
+        // A queue remembers its server only if it has sent while a wave was active.
+        let is_of_server = !(scope.server.is_empty() && scope.host.is_empty());
+        scope.has_path(path) || is_of_server && path.server.is_empty()
+    };
+    let is_alike = |it: &ReplyKind| match last.reply.get(..3) {
+        Some(code) if one.reason != Some(Reason::WaveHeld) && code != it.code.to_string() => false,
+        Some(_) => config.read_reply(&last.reply, &Echoes::default()).cause.name() == it.cause,
+        None => it.code == 0,
+    };
+    has_path && wave.kinds.iter().any(is_alike)
+}
+
 /// Whether a recipient was deferred by the fault of a wave before that began, and can now succeed:
 /// the wave holds a node or address, or has recovered.
-fn has_failed_like(wave: &Wave, (path, _, one): Queued<'_>, now: Timestamp) -> bool {
-    let may_succeed = match &wave.scope {
-        Some(scope) if scope.is_origin() => wave.is_active(now.0) && one.attempts == 1,
-        Some(scope) if wave.state() == WaveState::Recovered => {
+fn has_failed_like(
+    shared: &SharedContext,
+    wave: &Wave,
+    queued: Queued<'_>,
+    now: Timestamp,
+) -> bool {
+    let one = queued.2;
+    let may_succeed = match wave.origin() {
+        Some(_) => wave.is_active(now.0) && one.attempts == 1,
+        None => {
+            // The retry after a hold's deferral is the last one, and a release bounces nothing.
+            let is_released = wave.end_cause() == EndCause::Released;
+            let most =
+                if one.reason.is_some_and(Reason::is_wave) { (!is_released).into() } else { 2 };
             let is_older = one.first_attempt_at.is_some_and(|at| at.0 < wave.ended_at);
-            // A queue remembers its server only if it has sent while a wave was active.
-            let is_of_server = !(scope.server.is_empty() && scope.host.is_empty());
-            let has_path = scope.has_path(path) || is_of_server && path.server.is_empty();
-            has_path && is_older && one.attempts <= 2
+            wave.state() == WaveState::Recovered && is_older && one.attempts <= most
         }
-        _ => false,
     };
-    let Some(last) = one.last.as_ref().filter(|_| may_succeed) else { return false };
-    let (code, status) = (last.reply.get(..3).unwrap_or("0"), last.status.to_string());
-    // A 5xx reply that was deferred has lost its status.
-    let has_status = |it: &ReplyKind| it.status == status || it.code >= 500;
-    !one.reason.is_some_and(Reason::is_wave)
-        && wave.kinds.iter().any(|it| has_status(it) && it.code.to_string() == code)
+    may_succeed && may_be_of(shared, wave, queued)
 }
 
 async fn retry(shared: &SharedContext) {
@@ -176,7 +207,7 @@ async fn retry(shared: &SharedContext) {
                 }
                 last = at;
                 if progress::idle_limit(wave).is_some_and(|limit| last - first >= limit) {
-                    shared.waves.change(progress::ended(wave, WaveState::Recovered, now)).await;
+                    shared.waves.change(wave.recovered(EndCause::NoMail, now.0)).await;
                 }
             }
             idle.insert(key, (first, last));
@@ -255,7 +286,7 @@ async fn choose(
     // Each job has the same chance, however much of its mail waits.
     let mut turns = HashMap::<u64, u32>::new();
     found.sort_by_cached_key(|(stored, one)| {
-        let turn = turns.entry(kind_of(&stored.envelope, "").sender).or_default();
+        let turn = turns.entry(kind_of(&stored.envelope)).or_default();
         (one.attempts, std::mem::replace(turn, *turn + 1))
     });
     found.truncate(CANDIDATES);
@@ -301,6 +332,7 @@ fn states(shared: &SharedContext) -> BTreeMap<String, (u64, Timestamp)> {
         (hash(shared.store.source.led()), BTreeMap::new(), Timestamp::now());
     for wave in shared.waves.rows().iter().filter(|it| may_have_mail(it)) {
         let latest = match wave.origin() {
+            Some(_) if !wave.is_active(now.0) && !wave.is_trial => last_due(wave),
             Some(_) if !wave.is_active(now.0) || now < Timestamp(wave.started_at) + MOVE => {
                 continue;
             }
@@ -325,7 +357,8 @@ async fn release_all(shared: &SharedContext, provider: &str, until: Timestamp) -
             for stored in &page {
                 let is_free = |one: &&OpenRecipient| {
                     let is_held = |wave| holds(shared, wave, (&scan.path, stored, one), now);
-                    let is_moved = |wave| has_failed_like(wave, (&scan.path, stored, one), now);
+                    let is_moved =
+                        |wave| has_failed_like(shared, wave, (&scan.path, stored, one), now);
                     one.due > now
                         && match one.reason {
                             Some(Reason::WaveHeld | Reason::WaveUntried) => {

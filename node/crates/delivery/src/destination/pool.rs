@@ -201,7 +201,6 @@ impl SessionPool {
             skipped: hosts.skipped(),
             permit: Arc::new(permit),
             has_backlog: self.has_backlog.subscribe(),
-            ready: lanes.ready(),
             liveness,
             alive,
         };

@@ -4,7 +4,7 @@
 //! The queue's index does not have a message's job, sender, recipient domain or size, so this
 //! screening costs an extra read per message. It is therefore off until there is a reason for it: a
 //! session has met paused mail, adaptive shaping limits a sender or recipient domain at this
-//! provider, the provider refuses all mail, or a limit on bytes applies.
+//! provider, a hold stops first attempts or has the queue's addresses, or a limit on bytes applies.
 
 use std::sync::Arc;
 
@@ -28,6 +28,7 @@ use crate::queue_context::QueueContext;
 use crate::queue_limits::narrow::NarrowLimits;
 use crate::store::QueueStore;
 use crate::store::commit::wait_for_marks;
+use crate::waves::routing::hold_of;
 
 /// How many messages are read concurrently.
 const CONCURRENCY: usize = 16;
@@ -45,7 +46,7 @@ pub(super) struct Screen {
     has_paused: bool,
     /// Whether pages are screened because a session has met paused mail.
     expects_paused: bool,
-    /// Whether pages are screened because a wave of refusals stops first attempts.
+    /// Whether pages are screened because a hold stops first attempts or has the queue's addresses.
     is_refused: bool,
     /// The narrow limits under which pages are screened, if there are any.
     narrow: Option<NarrowLimits>,
@@ -115,7 +116,9 @@ impl Screen {
             });
         let has_queue = |it: &WaveScope| it.has_path(&queue.path_scope());
         let stops = |wave: &Wave| wave.refuses_all && wave.scope.as_ref().is_some_and(has_queue);
-        let is_refused = queue.shared.waves.rows().iter().any(stops);
+        let rows = queue.shared.waves.rows();
+        let is_refused =
+            rows.iter().any(stops) || hold_of(&rows, &queue.config, &queue.name).is_some();
         let must_screen_again = match (&self.narrow, &limits) {
             _ if is_refused && !self.is_refused => true,
             (Some(old), Some(new)) => new.has_more_than(old),
@@ -179,6 +182,10 @@ impl Screen {
             batch.size_bytes = stored.envelope.size_bytes.try_into().unwrap_or(u32::MAX);
             self.remove_blocked(queue, lanes, &pauses, (&mut batch, &mut stored));
             if self.is_refused {
+                if let Some(change) = waves::divert(queue, &pauses, &stored) {
+                    sorted.rescheduled.push(Rescheduled { batch, change });
+                    continue;
+                }
                 sorted.rescheduled.extend(waves::postpone(queue, &mut batch, &mut stored));
             }
             match &self.narrow {

@@ -34,10 +34,12 @@ type Opened = Result<(SmtpConnection, Vec<SocketAddr>), OpenError>;
 /// Tries the queue's hosts in order, from one node or two.
 pub(super) async fn open(session: &SessionContext, mut purpose: Requirements<'_>) -> Opened {
     let transcript = route::begin(session, &mut purpose);
+    let known_wave = session.shared.waves.rows().last().map_or(0, |it| it.id);
     let why = match Box::pin(Opening { session, transcript: &transcript, purpose }.run()).await {
         Ok((mut link, unreachable)) => {
             let mark = |path: NodePath| session.memory(|it| it.mark_open(path.node, link.host));
             link.scope.open_mark = link.scope.node_path.map(mark);
+            link.scope.known_wave = known_wave;
             return Ok((link, unreachable));
         }
         Err(why) => why,
@@ -173,8 +175,8 @@ impl Opening<'_> {
     }
 
     fn report(self, path: NodePath, error: &str) {
-        self.session.observe(self.purpose.domain, path, Some(error));
-        self.session.count_unopened(Some(path), error, 1);
+        self.session.observe(self.purpose.domain, path, true);
+        self.session.count_unopened(Some(path), error, (1, true));
     }
 
     /// Whether the queue has other connections on the same path. The server may then be limiting

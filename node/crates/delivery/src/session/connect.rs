@@ -199,11 +199,8 @@ async fn dial_or_compare(
             Some(()) = recovery => {}
         }
     }
-    session.observe(
-        candidate.domain.as_deref(),
-        path,
-        Some(&format!("{address} answers only other nodes")),
-    );
+    session.observe(candidate.domain.as_deref(), path, true);
+    session.count_unopened(Some(path), &format!("{address} answers only other nodes"), (1, true));
     let source = source.map(|source| source.to_string()).unwrap_or_default();
     Err(DialError::CutOff(format!(
         "the node with the source address {source} cannot reach {address}, although another node \

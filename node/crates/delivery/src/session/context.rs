@@ -9,7 +9,6 @@ use actix::Recipient;
 use actix::prelude::SendError;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::{NodeId, QueueName};
-use convoy_config::model::smtp_patterns::ActionDuration;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Envelope, RequireTls};
 use convoy_proto::waves::{Attempts, Fault, WaveScope};
@@ -28,9 +27,11 @@ use crate::route::plan;
 use crate::route::pool_members::OtherNodes;
 use crate::tls::policy_lookup::PolicyLookup;
 use crate::waves;
+use crate::waves::origins::FAILURES;
+use crate::waves::routing::hold_on;
 
-/// How long a queue disables an address at a time while its trial may end at any moment.
-const TRIAL_STEP: Duration = Duration::from_secs(30);
+/// Receivers answer within a second or two, and a pause before the greeting lasts a few.
+const SLOW_REPLY: Duration = Duration::from_secs(15);
 
 /// The parameters with which a session is started.
 pub(crate) struct SessionContext {
@@ -56,8 +57,6 @@ pub(crate) struct SessionContext {
     pub(crate) permit: Arc<Permit>,
     /// Whether the queue has due mail that is not assigned to a session.
     pub(crate) has_backlog: watch::Receiver<bool>,
-    /// How many batches were ready when the session started.
-    pub(crate) ready: usize,
     /// A liveness token. The destination holds a weak reference to it, and so can tell when the
     /// session's task has ended.
     pub(crate) liveness: Arc<()>,
@@ -102,8 +101,14 @@ impl SessionContext {
     /// The node that is best able to send, besides those that have `failed`.
     pub(super) fn sender_besides(&self, failed: &[NodeId]) -> Option<NodeId> {
         let (table, now) = (&self.shared.schedule.failed_nodes, monotonic());
-        let mut senders = self.shared.routing.nodes()?.senders().into_iter();
-        senders.find(|node| !failed.contains(node) && table.is_available(*node, now))
+        let senders = self.shared.routing.nodes()?.senders().into_iter();
+        let able = senders.filter(|node| !failed.contains(node) && table.is_available(*node, now));
+        able.min_by_key(|node| self.hold_on(*node, None).is_some())
+    }
+
+    /// The id of the latest hold on the queue's path from a source address, or from a node's default.
+    pub(super) fn hold_on(&self, node: NodeId, source: Option<IpAddr>) -> Option<u64> {
+        hold_on(&self.shared.waves.rows(), &self.queue.domain, (node, source)).map(|it| it.id)
     }
 
     pub(super) fn nodes_besides(&self, failed: NodeId) -> OtherNodes<'_> {
@@ -112,51 +117,50 @@ impl SessionContext {
     }
 
     /// Tells the cluster the result of an attempt for `domain`, or else for the queue's domain.
-    pub(super) fn observe(&self, domain: Option<&str>, path: NodePath, error: Option<&str>) {
+    pub(super) fn observe(&self, domain: Option<&str>, path: NodePath, has_failed: bool) {
         // What happens behind a proxy says nothing about a node.
         let is_proxied = self.sources().first().is_some_and(|source| source.way.is_some());
         let Some(nodes) = self.shared.routing.nodes().filter(|_| !is_proxied) else { return };
         let domain = domain.unwrap_or(&self.mx_domain).to_owned();
         let is_from_dns = self.settings.smtp_hosts.is_empty() && !domain.starts_with('[');
-        nodes.observe(Observation { domain, is_from_dns, path, error: error.map(str::to_owned) });
+        nodes.observe(Observation { domain, is_from_dns, path, has_failed });
     }
 
     /// Keeps a failure to open a session for the holds. It counts for `weight` recipients, and
-    /// against the node of `path` or, without one, against this node as the leader.
-    pub(super) fn count_unopened(&self, path: Option<NodePath>, text: &str, weight: usize) {
+    /// against the node of `path` or, without one, against this node as the leader. It `is_total` if no
+    /// mail may get through on that path.
+    pub(super) fn count_unopened(
+        &self,
+        path: Option<NodePath>,
+        text: &str,
+        (weight, is_total): (usize, bool),
+    ) {
         let waves = &self.shared.waves;
         if waves.counts(&self.config) {
             let source = path.and_then(|it| it.source).map(|it| it.to_string()).unwrap_or_default();
             let (node, leader) = path.map_or((0, waves.me()), |path| (path.node.0, 0));
             let mail = WaveScope { node, source, ..self.path_scope() };
-            let failure = waves::mail::failure(mail, Fault::Connection, text, weight);
-            waves.tally.lock().add(Attempts { leader, ..failure });
-            waves.failures.notify_one();
+            let mut sum = waves::mail::failure(mail, Fault::Connection, text, weight);
+            sum.failures.iter_mut().for_each(|it| it.may_be_local = is_total);
+            waves.add(Attempts { leader, choice: self.queue.vmta.clone(), ..sum });
         }
     }
 
-    /// Disables the queue's source addresses that are held on every node, as a block does.
-    pub(super) fn avoid_held_addresses(&self) {
-        let now = Timestamp::now();
-        for wave in self.shared.waves.rows().iter().filter(|wave| wave.is_active(now.0)) {
-            let held =
-                wave.origin().filter(|it| it.node == 0).and_then(|it| it.source.parse().ok());
-            if let Some(held) =
-                held.filter(|it| self.sources().iter().any(|own| own.address == *it))
-            {
-                let left = Timestamp(wave.ends_at).since(now);
-                let lasting =
-                    ActionDuration::For(if wave.is_trial { left.min(TRIAL_STEP) } else { left });
-                let reason = format!("held by wave {}: {}", wave.id, wave.reply);
-                let _has_no_culprit = self.shared.backoff.disable(
-                    &self.queue,
-                    &self.settings,
-                    (held, lasting),
-                    &reason,
-                    None,
-                );
+    /// Waits for a server, and keeps for the holds if it takes longer than [`SLOW_REPLY`] on `path`.
+    /// A slow connection makes few attempts, so that counts for several.
+    pub(super) async fn timed<T>(
+        &self,
+        path: Option<NodePath>,
+        mut reply: impl Future<Output = T> + Unpin,
+    ) -> T {
+        if path.is_some() && self.shared.waves.hold_all(&self.config) {
+            if let Ok(early) = tokio::time::timeout(SLOW_REPLY, &mut reply).await {
+                return early;
             }
+            let text = format!("replies take more than {} s", SLOW_REPLY.as_secs());
+            self.count_unopened(path, &text, (FAILURES.div_ceil(4), false));
         }
+        reply.await
     }
 
     /// Ends the queue's wait after a failure on `path` when a source address moves or recovers.

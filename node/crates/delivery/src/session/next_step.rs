@@ -44,9 +44,18 @@ pub(super) fn next_step(
         || reached(session.settings.max_msg_per_connection, link.messages)
         || reached(learned, link.messages)
         || reached(session.settings.max_errors_per_connection, link.errors);
-    let is_restrained = session.must_wind_down() || session.is_disabled(link.local);
-    let must_leave = full || is_restrained || link.is_leaving() || result == BatchEnd::Lost;
+    let must_leave =
+        full || is_restrained(session, link) || link.is_leaving() || result == BatchEnd::Lost;
     if must_leave { NextStep::Quit } else { NextStep::Ready }
+}
+
+/// Whether a connection may carry no further message. One whose path was held when it was opened
+/// stays, because there was no other.
+pub(super) fn is_restrained(session: &SessionContext, link: &SmtpConnection) -> bool {
+    let hold = link.scope.node_path.and_then(|it| session.hold_on(it.node, it.source));
+    session.must_wind_down()
+        || session.is_disabled(link.local)
+        || hold > Some(link.scope.known_wave)
 }
 
 /// The next step that a matched reply pattern requires, if any.

@@ -68,7 +68,6 @@ pub(super) struct Route<'a> {
 /// gets the preference that an earlier failure has left for the queue.
 pub(super) fn begin(session: &SessionContext, purpose: &mut Requirements<'_>) -> Arc<Transcript> {
     session.permit.forget_refusals();
-    session.avoid_held_addresses();
     if purpose.is_counted {
         purpose.preference = session.memory(|it| it.preference.take());
     }

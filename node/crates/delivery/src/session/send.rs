@@ -105,7 +105,7 @@ pub(super) async fn run_transaction(
     let failure = loop {
         let event = tokio::select! {
             biased;
-            event = link.driver.event() => event,
+            event = next_event(session, link, loaded, doubt.is_some()) => event,
             () = session.permit.interrupted(doubt.is_some()), if !is_abandoned => {
                 if doubt.is_none() {
                     return TransactionEnd::BrokenOff(BatchEnd::Lost);
@@ -151,6 +151,17 @@ pub(super) async fn run_transaction(
         }
     };
     TransactionEnd::Results(results, failure, doubt)
+}
+
+/// The time of a large message depends on the bandwidth, and that after the dot on content filters.
+async fn next_event(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    loaded: &LoadedBatch,
+    has_sent_dot: bool,
+) -> Event {
+    let path = link.scope.node_path.filter(|_| !has_sent_dot && !loaded.is_large());
+    session.timed(path, pin!(link.driver.event())).await
 }
 
 /// Makes the last checks before the final dot. If one fails, the transaction is no longer in doubt.

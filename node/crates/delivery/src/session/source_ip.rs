@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::NodeId;
 use convoy_config::settings::SourceHost;
 use convoy_dns::mx_route::Candidate;
 
@@ -222,7 +223,8 @@ impl Drop for SourceSelector<'_> {
     }
 }
 
-/// The origins of the configured source addresses, or `default` if there are none.
+/// The origins of the configured source addresses, or `default` if there are none. Held ones are
+/// used only if all are held.
 fn candidates<'a>(
     session: &'a SessionContext,
     default: Origin<'a>,
@@ -233,7 +235,16 @@ fn candidates<'a>(
     if sources.is_empty() {
         return Ok([default].into());
     }
-    origin::candidates(sources, to.ip(), routing.egress.as_ref(), &routing.proxies, rotation)
+    let mut all =
+        origin::candidates(sources, to.ip(), routing.egress.as_ref(), &routing.proxies, rotation)?;
+    let me = NodeId(session.shared.waves.me());
+    let is_open = |it: &Origin<'_>| {
+        it.is_moving || session.hold_on(it.node.unwrap_or(me), it.address()).is_none()
+    };
+    if all.iter().any(|it| is_open(it) && !session.is_disabled(it.address())) {
+        all.retain(is_open);
+    }
+    Ok(all)
 }
 
 /// The available origins for a connection to `to`, in round-robin order. The `preferred` address

@@ -45,7 +45,8 @@ pub(super) async fn open(
         let Some((mut host, driver)) = Box::pin(race::run(&mut route, first)).await else {
             continue;
         };
-        let opened = Box::pin(try_host(&mut host, driver)).await;
+        let opened =
+            session.timed(Some(sender.path()), Box::pin(try_host(&mut host, driver))).await;
         host.count_tls(opened.is_ok());
         match opened {
             Ok(link) => {

@@ -16,6 +16,8 @@ pub(super) enum Receivers {
     Server,
     Host,
     Route,
+    /// The domains that have one parent.
+    Zone,
     All,
 }
 
@@ -29,8 +31,15 @@ pub(super) enum Senders {
 }
 
 impl Receivers {
-    const EACH: [Self; 6] =
-        [Self::Domain, Self::Provider, Self::Server, Self::Host, Self::Route, Self::All];
+    const EACH: [Self; 7] = [
+        Self::Domain,
+        Self::Provider,
+        Self::Server,
+        Self::Host,
+        Self::Route,
+        Self::Zone,
+        Self::All,
+    ];
 }
 
 impl Senders {
@@ -42,6 +51,8 @@ impl Senders {
 pub(super) struct Width(pub(super) Receivers, pub(super) Senders);
 
 impl Width {
+    pub(super) const ZONE: Self = Self(Receivers::Zone, Senders::All);
+
     /// The widths of the groups that can have `fault`, the narrowest first.
     pub(super) fn each(fault: Fault) -> impl Iterator<Item = Self> {
         let all = Receivers::EACH.into_iter().flat_map(|r| Senders::EACH.map(|s| Self(r, s)));
@@ -52,11 +63,14 @@ impl Width {
         let is_everywhere = matches!(self.0, Receivers::All);
         let is_sender = matches!(self.1, Senders::Domain);
         match fault {
+            Fault::Domain => {
+                matches!(self, Self(Receivers::Domain | Receivers::Zone, Senders::All))
+            }
+            _ if matches!(self.0, Receivers::Zone) => false,
             Fault::Receiver => !is_everywhere || is_sender,
             // Dead addresses everywhere are a bad list.
             Fault::Mailbox => !is_everywhere,
             Fault::ByMail => !is_everywhere && matches!(self.1, Senders::Tenant | Senders::All),
-            Fault::Domain => matches!(self, Self(Receivers::Domain, Senders::All)),
             Fault::Sender => is_sender && (is_everywhere || matches!(self.0, Receivers::Provider)),
             Fault::Other | Fault::Connection => false,
         }
@@ -73,7 +87,8 @@ impl Width {
             domain: kept(receivers == Receivers::Domain, &mail.domain),
             server: kept(receivers == Receivers::Server, &mail.server),
             host: kept(receivers == Receivers::Host, &mail.host),
-            route: kept(receivers != Receivers::All, &mail.route),
+            zone: kept(receivers == Receivers::Zone, mail.parent()),
+            route: kept(receivers <= Receivers::Route, &mail.route),
             job: kept(senders == Senders::Job, &mail.job),
             sender: kept(senders == Senders::Domain, &mail.sender),
             tenant: mail.tenant.clone().filter(|_| senders != Senders::All),
@@ -93,13 +108,14 @@ impl Keys {
     pub(super) fn of(mail: &WaveScope) -> Self {
         let WaveScope { provider, domain, tenant, server, host, route, sender, job, .. } = mail;
         let receiver = |set: Receivers| {
-            let name = match set {
+            let name: &str = match set {
                 Receivers::Domain => domain,
                 Receivers::Provider => provider,
                 Receivers::Server | Receivers::Host if !route.is_empty() => return None,
                 Receivers::Server => server,
                 Receivers::Host => host,
                 Receivers::Route => route,
+                Receivers::Zone => mail.parent(),
                 Receivers::All => return Some(0),
             };
             (!name.is_empty()).then(|| hash((set as u8, name, route)))

@@ -4,19 +4,18 @@
 //! Only the holds are replicated, not the counts. A new leader keeps the existing holds, but counts
 //! from zero.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{DEFAULT_VMTA, GroupId};
+use convoy_base::id::{GroupId, NodeId};
 use convoy_config::Config;
 use convoy_proto::objects::{SuppressionChange, SuppressionEdit, SuppressionKey};
 use convoy_proto::waves::refusals_client::RefusalsClient;
 use convoy_proto::waves::refusals_server::Refusals;
-use convoy_proto::waves::{
-    Attempts, CountRequest, Fault, JudgeReply, JudgeRequest, SumDeliveriesRequest, Wave,
-};
+use convoy_proto::waves::{Attempts, CountRequest, Fault, JudgeReply, SumDeliveriesRequest, Wave};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
@@ -24,7 +23,8 @@ use super::detector::{Detector, Found, Setting};
 use super::rates::{RUN, Suspect};
 use super::{Ports, TIMEOUT, Waves};
 
-/// How far back mail must have worked, and the mail that bounces by mail was sent.
+/// How far back mail must have worked, which covers a quarterly mailing, and how far back the mail
+/// was sent that bounces by mail.
 const PAST: Duration = Duration::from_secs(90 * 24 * 3600);
 const BOUNCE_DELAY: Duration = Duration::from_secs(24 * 3600);
 /// Bounces by mail are unusual if there is one for this many deliveries.
@@ -63,41 +63,50 @@ impl Waves {
     async fn judge(&self, config: &Config, all: Vec<Attempts>) -> Result<Vec<Wave>, String> {
         let failed = all.iter().filter(|it| !it.failures.is_empty());
         let failed: Vec<_> = failed.filter_map(|it| it.mail.clone()).collect();
-        let floats = |source: &str| {
-            source.parse().is_ok_and(|address| config.floating.group_of(address).is_some())
+        let group_of =
+            |source: &str| Some(Arc::clone(&config.floating.group_of(source.parse().ok()?)?.name));
+        let addresses = |choice: &str| {
+            let own = [choice.to_owned()];
+            let vmtas = config.pools.get(choice).map_or(&own[..], |pool| &pool.members);
+            let hosts = vmtas.iter().flat_map(|vmta| config.source_hosts(vmta));
+            hosts.map(|it| it.address).collect::<HashSet<_>>().len()
         };
-        let has_spare = |source: &str| {
-            let Ok(address) = source.parse() else { return false };
-            let vmtas = config.vmtas_at(address).map(|vmta| &*vmta.name).chain([DEFAULT_VMTA]);
-            let all = vmtas.map(|vmta| config.source_hosts(vmta));
-            let own = all.filter(|hosts| hosts.iter().any(|it| it.address == address));
-            own.map(<[_]>::len).min().is_some_and(|least| least > 1)
-        };
-        let cluster = Arc::clone(&self.cluster.borrow());
+        let meta = &self.ports.get().ok_or("the node is starting")?.meta;
+        let (judgement, level) = (meta.health().judgement(meta.me()), self.cluster.borrow().level);
         let repeated = self.bounced_before(&all).await;
         let mut detector = self.detector.lock().await;
         detector.confirmed.extend(repeated.into_iter().map(|key| (Timestamp::now(), key)));
-        for attempts in all {
+        // The last turn lets time pass.
+        for attempts in all.into_iter().map(Some).chain([None]) {
             let setting = Setting {
                 waves: &self.rows(),
                 now: Timestamp::now(),
                 duration: config.refusal_waves().unwrap_or(DEFAULT_DURATION),
                 holds_waves: self.are_on(config),
                 holds_all: self.hold_all(config),
-                has_other_node: cluster.members.len() > 1,
-                floats: &floats,
-                has_spare: &has_spare,
+                has_zones: level >= 7,
+                nodes: judgement.running().len(),
+                has_outage: &|node| judgement.has_outage(NodeId(node)),
+                group_of: &group_of,
+                addresses: &addresses,
             };
-            match detector.count(attempts, &setting) {
-                None => {}
-                Some(Found::Row(wave)) => drop(self.change(*wave).await),
-                Some(Found::Mail(suspect)) => self.hold(&mut detector, &suspect).await?,
+            let changes = match attempts {
+                Some(attempts) => detector.count(attempts, &setting),
+                None => detector.advance(&setting),
+            };
+            for change in changes {
+                match change {
+                    Found::Row(wave) => drop(self.change(*wave).await),
+                    Found::Mail(suspect) => self.hold(&mut detector, &suspect).await?,
+                }
             }
         }
         drop(detector);
         let now = Timestamp::now();
-        let concerns =
-            |it: &&Wave| it.is_active(now.0) && failed.iter().any(|mail| it.has_mail(mail));
+        let concerns = |it: &&Wave| {
+            it.is_active(now.0)
+                && failed.iter().any(|mail| it.has_mail(mail) || it.origin().is_some())
+        };
         Ok(self.rows().iter().filter(concerns).cloned().collect())
     }
 
@@ -117,8 +126,9 @@ impl Waves {
 
     async fn hold(&self, detector: &mut Detector, suspect: &Suspect) -> Result<(), String> {
         let (wave, scope) = (&suspect.wave, suspect.wave.scope.clone().unwrap_or_default());
-        let was_seen =
-            wave.fault() == Fault::Domain && detector.has_accepted(&scope.domain, Timestamp::now());
+        let mut domains = wave.domains.iter().chain([&scope.domain]);
+        let was_seen = wave.fault() == Fault::Domain
+            && domains.any(|it| detector.has_accepted(it, Timestamp::now()));
         if !was_seen && !self.has_worked(suspect).await {
             detector.rates.dismiss(suspect);
             return Ok(());
@@ -140,7 +150,7 @@ impl Waves {
         };
         let (scope, fault) = (suspect.wave.scope.clone().unwrap_or_default(), suspect.wave.fault());
         // The past of a sender is that at any receiver.
-        let receivers = [&scope.provider, &scope.server, &scope.host, &scope.route];
+        let receivers = [&scope.provider, &scope.server, &scope.host, &scope.route, &scope.zone];
         let is_of_sender = fault == Fault::Sender || receivers.iter().all(|it| it.is_empty());
         providers.truncate(if is_of_sender { 0 } else { PROVIDERS_MAX });
         let request = SumDeliveriesRequest {
@@ -188,10 +198,5 @@ impl Refusals for RefusalsService {
         let judged =
             self.waves.judge(&self.config.load_full(), request.into_inner().attempts).await;
         Ok(Response::new(JudgeReply { waves: judged.map_err(Status::unavailable)? }))
-    }
-
-    async fn judge(&self, _: Request<JudgeRequest>) -> Result<Response<JudgeReply>, Status> {
-        // The caller has the stored rows too.
-        Ok(Response::new(JudgeReply::default()))
     }
 }

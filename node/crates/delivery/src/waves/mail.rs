@@ -10,7 +10,6 @@ use convoy_proto::waves::{Attempts, Fault, Refusal, ReplyKind, WaveScope};
 use convoy_state::history::without_type;
 
 use super::key::hash;
-use super::tally::MailKind;
 use crate::route::departures::name_of;
 
 const QUOTED_BYTES: usize = 300;
@@ -20,14 +19,14 @@ pub(crate) fn route_of(settings: &DomainSettings) -> String {
     settings.smtp_hosts.iter().flatten().next().map(name_of).unwrap_or_default()
 }
 
-/// The kind of a message to `provider`. A sender's name ends where a return path begins to vary.
-pub(crate) fn kind_of(envelope: &Envelope, provider: &str) -> MailKind {
+/// A hash of the kind of a message: mail of which one message may tell how the rest fares. A
+/// sender's name ends where a return path begins to vary.
+pub(crate) fn kind_of(envelope: &Envelope) -> u64 {
     let sender = envelope.sender.address().map(|address| {
         let name = address.local().split(|it: char| !it.is_alphabetic()).next();
         hash((name, address.domain_key()))
     });
-    let owner = hash((&envelope.tenant, envelope.transactional));
-    MailKind { owner, sender: hash((owner, &envelope.job, sender)), provider: hash(provider) }
+    hash((&envelope.tenant, envelope.transactional, &envelope.job, sender))
 }
 
 /// The sum for a failure without a server's reply, which counts for `weight` recipients.

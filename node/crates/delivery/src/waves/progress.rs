@@ -7,16 +7,21 @@
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_proto::waves::{Fault, Wave, WaveState};
+use convoy_proto::waves::{EndCause, Fault, Wave, WaveState};
 
-/// After this many refused first attempts in a row on one node, the provider refuses all.
+/// After this many refused first attempts in a row on one node, the provider refuses all. One
+/// that refuses half of the mail does not get there.
 const REFUSED_RUN: u32 = 40;
-/// After this many accepted retries in a row, the provider has recovered.
+/// After this many accepted retries in a row, the provider has recovered. A relapse costs little,
+/// because the hold stays armed.
 const ACCEPTED_RUN: u32 = 3;
-/// With `hold-failing-mail`, the first probe is sent no later than this.
+/// With `hold-failing-mail`, the first probe is sent no later than this, since many faults are short.
 pub(crate) const FIRST_PROBE: Duration = Duration::from_secs(30);
+/// Probes are refused mail, so they must be rare. The longest interval is a usual retry time.
 const MIN_INTERVAL_MS: u64 = 1000;
 const MAX_INTERVAL_MS: u64 = 30 * 60 * 1000;
+/// The acceptance of other mail brings the next probe forward to this, which also bounds their rate.
+const EARLY_PROBE_MS: u64 = 3000;
 
 /// What a node has seen of a wave and has not stored yet.
 #[derive(Clone, Copy, Debug, Default)]
@@ -88,10 +93,10 @@ impl Seen {
 /// The row after what a node has seen, if that changes it.
 pub(super) fn step(wave: &Wave, seen: Seen, now: Timestamp) -> Option<Wave> {
     if !wave.is_active(now.0) {
-        return Some(ended(wave, WaveState::Expired, Timestamp(wave.ends_at)));
+        return Some(expired(wave, Timestamp(wave.ends_at)));
     }
     if wave.fault() == Fault::Domain && seen.has_narrowed {
-        return Some(ended(wave, WaveState::Recovered, now));
+        return Some(wave.recovered(EndCause::Accepted, now.0));
     }
     let mut next = Wave { refuses_all: seen.refuses_all(wave), ..wave.clone() };
     if let Some(interval) = seen.interval.filter(|_| wave.next_retry_at == 0) {
@@ -109,26 +114,21 @@ pub(super) fn step(wave: &Wave, seen: Seen, now: Timestamp) -> Option<Wave> {
     } else if seen.refused_retries > 0 {
         next.accepted_retries = 0;
     } else if wave.refuses_all && seen.has_narrowed {
-        next.next_retry_at = now.0;
+        next.next_retry_at = next.next_retry_at.clamp(1, now.0 + EARLY_PROBE_MS);
     }
     if next.accepted_retries >= ACCEPTED_RUN {
-        return Some(ended(&next, WaveState::Recovered, now));
+        return Some(next.recovered(EndCause::Accepted, now.0));
     }
     (next != *wave).then_some(next)
 }
 
-pub(crate) fn ended(wave: &Wave, state: WaveState, at: Timestamp) -> Wave {
-    Wave { state: state.into(), ended_at: at.0, refuses_all: false, ..wave.clone() }
+pub(super) fn expired(wave: &Wave, at: Timestamp) -> Wave {
+    Wave { state: WaveState::Expired.into(), ended_at: at.0, refuses_all: false, ..wave.clone() }
 }
 
-pub(super) const fn end_of(wave: &Wave) -> u64 {
-    if wave.ended_at == 0 { wave.ends_at } else { wave.ended_at }
-}
-
-/// Until when a wave that has ended still counts: its replies begin no other if it was confirmed or
-/// has expired, and its node or address is on probation.
+/// Until when the replies of a wave that was confirmed or has expired begin no other.
 pub(super) const fn forgotten_at(wave: &Wave) -> u64 {
-    end_of(wave).saturating_add(wave.ends_at.saturating_sub(wave.started_at))
+    wave.end().saturating_add(wave.ends_at.saturating_sub(wave.started_at))
 }
 
 /// Whether a wave has mail to probe with. The queue of a missing domain retries by itself.

@@ -26,28 +26,55 @@ use super::groups::{Keys, Receivers, Senders, Width};
 use super::key::hash;
 use crate::bounded_map::BoundedMap;
 
+/// Ordinary lists have up to 5 % of dead addresses, and outages refuse 30 % or more.
 const WEIGHT: usize = 8;
+/// One more failure than a trial of an origin needs.
 const THRESHOLD: usize = 16 * WEIGHT;
+/// Even if half of a list is dead, chance gives such a run once in a million recipients.
 pub(crate) const RUN: usize = 20;
 /// The failures that must remain without the largest sender, or the two largest receivers.
 const INDEPENDENT: usize = 6;
 /// The failures that must remain without the largest receiver. Two closed companies do not have them.
 const SECOND_RECEIVER: usize = RUN + 1;
+/// Bounds a group's memory, and is enough for each of the tests.
 const EVIDENCE_MAX: usize = 128;
-const KINDS_MAX: usize = 8;
+/// A fault has few replies, and each must be compared with every refusal.
+pub(super) const KINDS_MAX: usize = 8;
 /// A refusal before this many accepted recipients in a row is not part of a later hold.
 const CLEAN_RUN: usize = 50;
 /// A group without a failure for this long begins again. No older suppression is withdrawn.
 pub(super) const MEMORY: Duration = Duration::from_secs(6 * 3600);
+/// Lists have many dead servers. One that has accepted mail within this time is expected to answer.
+pub(super) const RECENT: Duration = Duration::from_secs(24 * 3600);
 /// Refusals are no longer usual if this many come in a row, or if twice as many are not outweighed.
 const UNUSUAL: usize = 3;
 
 /// One failed recipient.
+#[derive(Clone)]
 pub(super) struct Failure {
     pub(super) mail: WaveScope,
     pub(super) keys: Keys,
     pub(super) message: u64,
+    /// As in its sum of attempts.
+    pub(super) leader: u64,
+    pub(super) choice: String,
+    pub(super) is_held: bool,
     pub(super) refusal: Refusal,
+}
+
+impl Failure {
+    pub(super) fn cause(&self) -> Option<&str> {
+        self.refusal.kind.as_ref().map(|kind| kind.cause.as_str())
+    }
+
+    pub(super) fn has_cause_of(&self, wave: &Wave) -> bool {
+        wave.kinds.iter().any(|kind| Some(kind.cause.as_str()) == self.cause())
+    }
+
+    /// Whether a hold on an origin has its path and its cause.
+    pub(super) fn is_on(&self, wave: &Wave) -> bool {
+        wave.has_origin(&self.mail, self.leader) && self.has_cause_of(wave)
+    }
 }
 
 /// A group that is to be held.
@@ -96,7 +123,8 @@ impl Rates {
         has_delivered: bool,
     ) -> Vec<SuppressionKey> {
         let mut confirmed = Vec::new();
-        for key in Width::each(Fault::Receiver).filter_map(|width| keys.group(width)) {
+        for key in Width::each(Fault::Receiver).chain([Width::ZONE]).filter_map(|it| keys.group(it))
+        {
             let Some(counts) = self.0.get_mut(&key) else { continue };
             counts.iter_mut().for_each(|count| count.accept(recipients));
             if has_delivered && counts.iter().all(|count| count.excess == 0) {
@@ -126,12 +154,17 @@ impl Rates {
 
     /// The narrowest group of `failure` that is to be held. Without `knows_past`, no hold depends on
     /// earlier deliveries.
-    pub(super) fn suspect(&self, failure: &Failure, knows_past: bool) -> Option<Suspect> {
+    pub(super) fn suspect(
+        &self,
+        failure: &Failure,
+        knows_past: bool,
+        has_zones: bool,
+    ) -> Option<Suspect> {
         let fault = failure.refusal.fault();
         let count = |width| {
             self.0.get(&failure.keys.group(width)?)?.iter().find(|count| count.fault == fault)
         };
-        Width::each(fault).find_map(|width| {
+        Width::each(fault).filter(|it| has_zones || *it != Width::ZONE).find_map(|width| {
             let own = count(width)?;
             // A dead list fails beside the mail of others, and an outage for all.
             let fails_for_all = || count(Width(width.0, Senders::All)).is_some_and(Count::has_run);
@@ -274,10 +307,13 @@ impl Count {
         };
         let what = match self.fault {
             Fault::Sender => "were refused for the sender's authentication or address",
-            Fault::Domain => "are at a domain that no longer exists",
+            Fault::Domain if scope.zone.is_empty() => "are at a domain that no longer exists",
+            Fault::Domain => "are at domains that no longer exist",
             Fault::ByMail => "have bounced by mail",
             Fault::Receiver if is_run => "of different messages got the same reply",
-            _ if is_run => "were called dead by a receiver that has accepted mail before",
+            _ if is_run => {
+                "had a missing or full mailbox at a receiver that has accepted mail before"
+            }
             _ => "were refused whose previous mail was delivered",
         };
         let is_total =
@@ -315,7 +351,7 @@ pub(super) fn describe(
     }
 }
 
-fn names(all: &[&Failure], name: impl Fn(&WaveScope) -> &String) -> Vec<String> {
+pub(super) fn names(all: &[&Failure], name: impl Fn(&WaveScope) -> &String) -> Vec<String> {
     let distinct: BTreeSet<&String> = all.iter().map(|it| name(&it.mail)).collect();
     distinct.into_iter().cloned().collect()
 }

@@ -2,13 +2,16 @@
 //! gets one more retry, given the stored holds.
 
 use convoy_base::clock::Timestamp;
-use convoy_proto::waves::{Fault, Refusal, Wave, WaveScope, WaveState};
+use convoy_config::model::reply_table::Cause;
+use convoy_proto::waves::{EndCause, Fault, Refusal, Wave, WaveScope, WaveState};
 
-use super::progress::{end_of, forgotten_at};
+use super::progress::forgotten_at;
 
 /// A server's answer for one recipient.
 pub(crate) struct Answer<'a> {
     pub(crate) mail: WaveScope,
+    /// The node that has signed the mail.
+    pub(crate) leader: u64,
     pub(crate) before: Before,
     pub(crate) reply: &'a str,
     pub(crate) is_delivered: bool,
@@ -47,20 +50,33 @@ impl Answer<'_> {
         waves.iter().rev().filter(|wave| wave.has_mail(&self.mail))
     }
 
+    /// The confirmed holds on the answer's origin that have its cause, newest first. A verdict on
+    /// content or reputation bounces from any origin.
+    fn origins<'w>(&self, waves: &'w [Wave]) -> impl Iterator<Item = &'w Wave> {
+        let verdicts = [Cause::Content, Cause::Reputation].map(Cause::name);
+        let kind = self.refusal.as_ref().and_then(|it| it.kind.as_ref());
+        let kind = kind.filter(|it| !verdicts.contains(&it.cause.as_str()));
+        let own =
+            waves.iter().rev().filter(|it| !it.is_trial && it.has_origin(&self.mail, self.leader));
+        own.filter(move |wave| kind.is_some_and(|kind| wave.has_reply(kind, self.reply)))
+    }
+
     /// The ruling for a refusal if it follows from the reply. Such a refusal is no new evidence.
     pub(crate) fn settled<'w>(&self, waves: &'w [Wave], now: Timestamp) -> Option<Ruling<'w>> {
         let Refusal { kind, fault, .. } = self.refusal.as_ref()?;
         let kind = kind.as_ref()?;
         let may_hold = |wave: &Wave| wave.is_manual() || *fault != Fault::Other as i32;
         let has_reply = |wave: &Wave| may_hold(wave) && wave.has_reply(kind, self.reply);
-        if let Some(wave) = self.waves(waves).find(|it| it.is_active(now.0) && has_reply(it)) {
+        let mut holding = self.origins(waves).chain(self.waves(waves).filter(|it| has_reply(it)));
+        if let Some(wave) = holding.find(|it| it.is_active(now.0)) {
             return Some(Ruling::Hold(wave));
         }
         let applies = |wave: &&Wave| match self.before {
+            _ if wave.fault() == Fault::Domain => false,
             Before::Held => may_hold(wave) && wave.has_text(self.reply),
             _ => has_reply(wave) && now.0 < forgotten_at(wave),
         };
-        let wave = self.waves(waves).filter(applies).max_by_key(|it| end_of(it))?;
+        let wave = self.waves(waves).filter(applies).max_by_key(|it| it.end())?;
         match wave.state() {
             WaveState::Confirmed => Some(Ruling::Bounce),
             WaveState::Recovered => None,
@@ -79,7 +95,21 @@ impl Answer<'_> {
             was_accepted && wave.is_active(now.0) && !wave.is_manual() && is_outage(wave.fault())
         };
         let may_resume = self.refusal.as_ref().is_some_and(|it| it.fault() != Fault::Other);
-        let is_rechecked = self.before == Before::Held && may_resume;
+        // A dead address that has never had mail says nothing about a returning outage. But a
+        // release bounces nothing.
+        let may_return = |wave: &Wave| {
+            let Some(Refusal { kind: Some(kind), .. }) = &self.refusal else { return false };
+            (wave.fault() != Fault::Mailbox
+                || was_accepted
+                || wave.end_cause() == EndCause::Released)
+                && wave.has_reply(kind, self.reply)
+        };
+        let of_mail = self.waves(waves).filter(|it| may_resume && may_return(it));
+        let is_armed = self.origins(waves).chain(of_mail).any(|it| it.is_armed(now.0));
+        let is_rechecked = match self.before {
+            Before::Held => may_resume || is_armed,
+            before => is_armed && before != Before::Rechecked,
+        };
         self.settled(waves, now)
             .or_else(|| self.waves(waves).find(holds).map(Ruling::Hold))
             .unwrap_or(if is_rechecked { Ruling::Recheck } else { Ruling::Bounce })

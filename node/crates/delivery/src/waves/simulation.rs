@@ -6,11 +6,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_proto::waves::{Attempts, Fault, Refusal, ReplyKind, Wave, WaveScope, WaveState};
+use convoy_proto::waves::{
+    Attempts, EndCause, Fault, Refusal, ReplyKind, Wave, WaveScope, WaveState,
+};
 
 use super::detector::{Detector, Found, Setting};
 use super::ruling::{Answer, Before, Ruling};
-use super::tally::{MailKind, Tally};
+use super::tally::Tally;
 use super::{hash, progress};
 
 const PROVIDER: &str = "provider.example";
@@ -69,6 +71,7 @@ impl World {
 
     fn answer(&self, (recipient, tenant, before): Mail, provider: Provider<'_>) -> Answer<'static> {
         let refusal = provider(recipient).map(|cause| Refusal {
+            was_held: before == Before::Held,
             recipient,
             kind: Some(ReplyKind { code: 550, status: String::new(), cause: cause.into() }),
             reply: cause.into(),
@@ -78,7 +81,7 @@ impl World {
             ..Refusal::default()
         });
         let (mail, is_delivered) = (mail_of(recipient, tenant), refusal.is_none());
-        Answer { mail, before, reply: "", is_delivered, refusal }
+        Answer { mail, leader: 0, before, reply: "", is_delivered, refusal }
     }
 
     /// Has the leader count the answers, as a session does.
@@ -91,7 +94,10 @@ impl World {
             message,
             ..Attempts::default()
         };
-        answers.iter().filter(|it| it.is_delivered).for_each(|it| self.nodes[node].add(sum(it)));
+        answers
+            .iter()
+            .filter(|it| it.is_delivered)
+            .for_each(|it| self.nodes[node].add(sum(it), now));
         let is_open = |it: &&Answer<'_>| {
             it.refusal.is_some()
                 && it.settled(&self.waves, now).is_none()
@@ -106,13 +112,20 @@ impl World {
                 duration: DURATION,
                 holds_waves: true,
                 holds_all: false,
-                has_other_node: true,
-                floats: &|_| false,
-                has_spare: &|_| false,
+                has_zones: true,
+                nodes: 3,
+                has_outage: &|_| false,
+                group_of: &|_| None,
+                addresses: &|_| 0,
             };
-            if let Some(Found::Mail(suspect)) = self.detector.count(attempts, &setting) {
-                self.detector.rates.forget(&suspect);
-                self.begin(suspect.wave);
+            for found in self.detector.count(attempts, &setting) {
+                match found {
+                    Found::Row(wave) => self.begin(*wave),
+                    Found::Mail(suspect) => {
+                        self.detector.rates.forget(&suspect);
+                        self.begin(suspect.wave);
+                    }
+                }
             }
         }
     }
@@ -121,11 +134,11 @@ impl World {
         (self.messages, self.now) = (self.messages + 1, Timestamp(self.now.0 + 2));
         let (message, now, tenant) = (self.messages, self.now, mail[0].1);
         let node = usize::try_from(hash(message) % 3).unwrap();
-        let kind = MailKind { owner: hash(tenant), sender: hash(tenant), provider: 0 };
+        let kind = hash(tenant);
         self.untried.extend(mail.extract_if(.., |(n, _, before)| {
             let stops = |it: &&Wave| it.refuses_all && it.has_mail(&mail_of(*n, tenant));
             let wave = self.waves.iter().find(stops).filter(|_| *before == Before::Untried);
-            wave.is_some_and(|it| !self.nodes[node].admits(it, (kind, false), now))
+            wave.is_some_and(|it| !self.nodes[node].admits(it, ((kind, domain(*n)), false), now))
         }));
         let answers: Vec<_> = mail.iter().map(|one| self.answer(*one, provider)).collect();
         self.count(node, &answers);
@@ -182,7 +195,7 @@ impl World {
                 due.extend(at.and_then(|at| self.held.remove(at)));
                 *wave = match at {
                     Some(_) => progress::retrying(wave, now),
-                    None => progress::ended(wave, WaveState::Recovered, now),
+                    None => wave.recovered(EndCause::NoMail, now.0),
                 };
             }
             if !self.waves.iter().any(|wave| wave.refuses_all) {
@@ -291,12 +304,13 @@ fn a_wave_that_ends_too_early_resumes_without_further_bounces() {
     let broken = |n| is_among(n, 300, 0).then_some("bad-mailbox");
     world.campaign(0..3000, 1, &["a"], &broken);
     let (bounced, ends_at) = (world.bounced, world.waves[0].ends_at);
-    world.waves[0] = progress::ended(&world.waves[0], WaveState::Recovered, world.now);
+    world.waves[0] = world.waves[0].recovered(EndCause::Accepted, world.now.0);
     world.wait(5, &broken);
     assert!(world.waves[0].is_active(world.now.0));
     assert_eq!((world.bounced, world.waves[0].ends_at), (bounced, ends_at));
 
-    world.waves[0] = progress::ended(&world.waves[0], WaveState::Confirmed, world.now);
+    world.waves[0] = progress::expired(&world.waves[0], world.now);
+    world.waves[0].set_state(WaveState::Confirmed);
     world.wait(1, &broken);
     assert_eq!((world.waves.len(), world.delivered + world.bounced), (1, 3000));
     assert_eq!(world.suppressed.len(), world.bounced - bounced);
@@ -311,4 +325,26 @@ fn a_wave_of_the_largest_tenant_widens_to_the_small_ones() {
         assert!(world.bounced <= 50, "seed {seed}: {} bounced", world.bounced);
         assert_eq!(world.suppressed.len(), 0, "seed {seed}");
     }
+}
+
+#[test]
+fn an_outage_bounces_few_recipients_however_often_it_returns() {
+    let mut world = World::after(0..20_000);
+    for turn in 0..20 {
+        world.campaign(turn * 1000..turn * 1000 + 500, 1, &["a"], &|_| Some("bad-mailbox"));
+        world.campaign(turn * 1000 + 500..turn * 1000 + 1000, 1, &["a"], &|_| None);
+        world.wait(25, &|_| None);
+    }
+    assert!(world.bounced <= 20, "{} bounced", world.bounced);
+    assert_eq!((world.delivered + world.bounced, world.waves.len()), (20_000, 1));
+}
+
+#[test]
+fn a_release_bounces_nothing_although_the_refusals_go_on() {
+    let (mut world, broken) = (World::after(0..25), |_| Some("bad-mailbox"));
+    world.campaign(0..25, 1, &["a"], &broken);
+    let bounced = world.bounced;
+    world.waves[0] = world.waves[0].recovered(EndCause::Released, world.now.0);
+    world.wait(60, &broken);
+    assert!(bounced < 25 && world.bounced == bounced && world.waves[0].is_active(world.now.0));
 }

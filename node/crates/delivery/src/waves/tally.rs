@@ -1,8 +1,9 @@
 //! One node's counts of delivery attempts, from which holds are begun and ended.
 //!
 //! It buffers the counts that have not been sent to the leader of the meta group yet, and this
-//! node's results for mail that is under a hold. A hold may cover more senders than the receiver
-//! refuses, so the tally also lets a sample of each sender's mail through now and then.
+//! node's results for mail that is under a hold. A hold may cover more mail than the receiver
+//! refuses, so the tally lets a sample of each kind of mail to each domain through, and then all of
+//! a kind that is accepted.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,51 +11,48 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_proto::waves::{Attempts, Fault, Wave, WaveScope};
 
+use super::key::hash;
 use super::progress::Seen;
-use super::ruling::{Answer, Before, Ruling};
+use super::rates::RECENT;
+use super::ruling::{Answer, Before, Ruling, is_outage};
 use crate::bounded_map::BoundedMap;
 
 /// The most sums that wait for the leader. Further ones are not counted.
 const UNREPORTED_MAX: usize = 5000;
-/// While first attempts wait, a tenant's marketing or transactional mail sends this many probes in a
-/// period, each of another kind of mail.
-const SAMPLES_MAX: usize = 5;
-/// The period is half the age of the wave, within these bounds.
+/// While first attempts wait, each kind of mail sends this many samples in a period, so that one
+/// dead address does not decide.
+const SAMPLES: usize = 3;
+/// The period is half the age of the wave, within the bounds of the intervals between probes.
 const PERIOD_MIN: Duration = Duration::from_secs(60);
 const PERIOD_MAX: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Default)]
 pub(crate) struct Tally {
-    /// The accepted and the deferred recipients, by their mail.
-    accepted: HashMap<WaveScope, (u32, u32)>,
+    /// The accepted and the deferred recipients, by their mail and its pool or virtual MTA.
+    accepted: HashMap<(WaveScope, String), (u32, u32)>,
+    /// When each provider has last accepted mail from a source address. A new leader lacks that.
+    paths: BoundedMap<u64, Timestamp>,
     failed: Vec<Attempts>,
     /// This node, once it has counted something.
     me: u64,
     waves: BoundedMap<u64, InWave>,
 }
 
-/// Mail of which one message may tell how the rest fares, and whose turn its probe takes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct MailKind {
-    pub(crate) owner: u64,
-    pub(crate) sender: u64,
-    pub(crate) provider: u64,
-}
-
-impl MailKind {
-    /// Receivers differ in what they demand of a sender.
-    const fn within(self, wave: &Wave) -> u64 {
-        if wave.fault == Fault::Sender as i32 { self.sender ^ self.provider } else { self.sender }
-    }
+/// What has become of one kind of mail to one domain.
+#[derive(Default)]
+struct Kind {
+    /// Whether it was accepted the last time.
+    passes: Option<bool>,
+    /// The first attempts that it has asked for since the start of a period.
+    asked: usize,
+    since: Timestamp,
+    has_waiting: bool,
 }
 
 #[derive(Default)]
 struct InWave {
     seen: Seen,
-    /// By owner, the kinds that have sent a probe in this period.
-    samples: BoundedMap<u64, Vec<(u64, Timestamp)>>,
-    /// Whether each kind of mail was accepted the last time.
-    passes: BoundedMap<u64, bool>,
+    kinds: BoundedMap<u64, Kind>,
     /// The postponed recipients that were made due as probes, and have not been screened yet.
     probes: u32,
     /// Rises whenever there may be more mail to release.
@@ -63,13 +61,18 @@ struct InWave {
 
 impl Tally {
     /// Keeps a sum for the leader.
-    pub(crate) fn add(&mut self, sum: Attempts) {
-        if self.is_full() {
-            return;
+    pub(crate) fn add(&mut self, mut sum: Attempts, now: Timestamp) {
+        let Some(mail) = sum.mail.as_ref().filter(|_| !self.is_full()) else { return };
+        let path = hash((&mail.provider, &mail.source));
+        if sum.accepted > 0 {
+            self.paths.insert(path, now);
+        }
+        for failure in sum.failures.iter_mut().filter(|it| !is_outage(it.fault())) {
+            failure.was_accepted = self.paths.get(&path).is_some_and(|at| now < *at + RECENT);
         }
         match sum.mail {
             Some(mail) if sum.failures.is_empty() => {
-                let (accepted, deferred) = self.accepted.entry(mail).or_default();
+                let (accepted, deferred) = self.accepted.entry((mail, sum.choice)).or_default();
                 (*accepted, *deferred) = (*accepted + sum.accepted, *deferred + sum.deferred);
                 self.me = sum.leader;
             }
@@ -77,18 +80,18 @@ impl Tally {
         }
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.accepted.len() + self.failed.len() >= UNREPORTED_MAX
     }
 
-    /// Whether there are failures, and whether there are successes.
-    pub(crate) fn has_unreported(&self) -> (bool, bool) {
-        (!self.failed.is_empty(), !self.accepted.is_empty())
+    pub(super) fn has_unreported(&self) -> bool {
+        !self.failed.is_empty() || !self.accepted.is_empty()
     }
 
     /// Takes the sums that wait, the successes first.
     pub(super) fn take(&mut self) -> Vec<Attempts> {
-        let sum = |(mail, (accepted, deferred))| Attempts {
+        let sum = |((mail, choice), (accepted, deferred))| Attempts {
+            choice,
             deferred,
             mail: Some(mail),
             leader: self.me,
@@ -104,7 +107,7 @@ impl Tally {
     /// first probe. Returns whether a wave's row may have to change.
     pub(crate) fn note(
         &mut self,
-        (answers, kind): (&[Answer<'_>], MailKind),
+        (answers, kind): (&[Answer<'_>], u64),
         waves: &[Wave],
         interval: Duration,
         now: Timestamp,
@@ -114,20 +117,26 @@ impl Tally {
             for wave in answer.waves(waves).filter(|wave| wave.is_active(now.0)) {
                 let is_refused = answer.refusal.is_some()
                     && matches!(answer.rule(std::slice::from_ref(wave), now), Ruling::Hold(_));
-                if !is_refused && !answer.is_delivered {
+                // Some domains of a zone may never have been missing.
+                let is_other = wave.fault() == Fault::Domain
+                    && wave.provider().is_empty()
+                    && !wave.domains.contains(&answer.mail.domain);
+                if is_other || !is_refused && !answer.is_delivered {
                     continue;
                 }
-                let InWave { seen, passes, changes, .. } = self.in_wave(wave.id);
+                let InWave { seen, kinds, changes, .. } = self.in_wave(wave.id);
+                let own =
+                    kinds.get_or_insert_with(hash((kind, &answer.mail.domain)), Kind::default);
                 let is_retry = answer.before == Before::Held;
                 if matches!(wave.fault(), Fault::ByMail | Fault::Domain) {
                     seen.accepted_for_now(answer.before == Before::Postponed, interval);
                 } else if is_refused {
-                    let was_passing = passes.insert(kind.within(wave), false) == Some(true);
+                    let was_passing = own.passes.replace(false) == Some(true);
                     seen.refused(is_retry, was_passing, interval);
                 } else {
-                    let before = passes.insert(kind.within(wave), true);
-                    *changes += u64::from(wave.refuses_all && before != Some(true));
-                    seen.accepted(is_retry, before);
+                    *changes += u64::from(std::mem::take(&mut own.has_waiting));
+                    own.asked = 0;
+                    seen.accepted(is_retry, own.passes.replace(true));
                 }
                 has_news |= seen.changes(wave);
             }
@@ -142,33 +151,36 @@ impl Tally {
         *changes += 1;
     }
 
-    /// Whether a kind of mail is accepted although `wave` makes other first attempts wait.
-    pub(crate) fn passes(&self, wave: &Wave, kind: MailKind) -> bool {
-        self.waves.get(&wave.id).and_then(|it| it.passes.get(&kind.within(wave))) == Some(&true)
+    /// Whether a kind of mail to a domain is accepted although `wave` makes first attempts wait.
+    pub(crate) fn passes(&self, wave: &Wave, kind: (u64, &str)) -> bool {
+        let own = self.waves.get(&wave.id).and_then(|it| it.kinds.get(&hash(kind)));
+        own.is_some_and(|it| it.passes == Some(true))
     }
 
     /// Whether a first attempt is made although `wave` refuses all. The refusals may concern only
-    /// one sender or job, so each kind of mail is tried now and then.
+    /// one sender, job or domain, so each is tried now and then.
     pub(crate) fn admits(
         &mut self,
         wave: &Wave,
-        (kind, was_postponed): (MailKind, bool),
+        (kind, was_postponed): ((u64, &str), bool),
         now: Timestamp,
     ) -> bool {
         if self.passes(wave, kind) {
             return true;
         }
-        let InWave { samples, probes, .. } = self.in_wave(wave.id);
+        let InWave { kinds, probes, .. } = self.in_wave(wave.id);
         if was_postponed && *probes > 0 {
             *probes -= 1;
             return true;
         }
         let period = (now.since(Timestamp(wave.started_at)) / 2).clamp(PERIOD_MIN, PERIOD_MAX);
-        let (own, kind) = (samples.get_or_insert_with(kind.owner, Vec::new), kind.within(wave));
-        own.retain(|(_, at)| now.since(*at) < period);
-        let admits = own.len() < SAMPLES_MAX && own.iter().all(|(it, _)| *it != kind);
-        own.extend(admits.then_some((kind, now)));
-        admits
+        let own = kinds.get_or_insert_with(hash(kind), Kind::default);
+        if now.since(own.since) >= period {
+            (own.asked, own.since) = (0, now);
+        }
+        own.asked += 1;
+        own.has_waiting |= own.asked > SAMPLES;
+        own.asked <= SAMPLES
     }
 
     /// Lets the next postponed recipient of a wave pass [`Self::admits`].

@@ -221,6 +221,13 @@ impl Judgement {
         faults
     }
 
+    /// Whether a comparison has shown that a node's connections or lookups fail.
+    #[must_use]
+    pub fn has_outage(&self, node: NodeId) -> bool {
+        use Dependency::{Resolver, Route, Uplink};
+        self.own_outages(node).any(|it| matches!(it.dependency(), Uplink | Route | Resolver))
+    }
+
     /// Whether a node has an impairment with this cause, for any group.
     #[must_use]
     pub fn has(&self, node: NodeId, cause: Cause) -> bool {

@@ -10,7 +10,7 @@ use convoy_state::health::Judgement;
 const NETWORK: &str =
     "check the node's firewall and routes, and whether its provider blocks the port";
 const SOME_MAIL: &str =
-    "check the node's firewall and resolver, and whether receivers block its addresses";
+    "run `mtactl wave list`, and check the node's firewall, resolver and DNS records";
 const FILTER: &str = "start or repair the filter, and read its log";
 
 /// The kind and the next step; `None` for an outage that another finding already covers.
@@ -53,15 +53,7 @@ pub(super) fn findings(
         let finding = Kind::LinkCut.of(format!("{node} {other}"), text);
         finding.with_step("allow connections to cluster-listener in both directions")
     });
-    let outages = report.outages.iter().filter(|outage| !is_superseded(outage, report));
-    outages.filter_map(of_outage).chain(cuts).collect()
-}
-
-/// Whether the node has also been blamed for an outage that it has found without a comparison.
-fn is_superseded(outage: &Outage, report: &MachineReport) -> bool {
-    let is_path = |it: &Outage| matches!(it.dependency(), Dependency::Uplink | Dependency::Route);
-    let covers = |it: &Outage| it.is_own && is_path(it) && it.is_ipv6 == outage.is_ipv6;
-    !outage.is_own && is_path(outage) && report.outages.iter().any(covers)
+    report.outages.iter().filter_map(of_outage).chain(cuts).collect()
 }
 
 fn consequence(node: NodeId, outage: &Outage, judgement: &Judgement) -> &'static str {

@@ -12,6 +12,7 @@ fn found(mut others: Vec<HealthFinding>, providers: &[ProviderOverview]) -> Vec<
     let setting = Setting {
         config: &Config::from_text("").unwrap(),
         waves: &[],
+        all_waves: &[],
         controllers: &Controllers::default(),
         is_in_use: &|_, _| true,
         is_listed: &|name| name == "listed.test",

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 use super::super::protocol::{Addresses, Assigned, Claims};
 use super::super::reports::Report;
 use super::super::wire;
-use super::{Driver, State, assigned_to, is_for};
+use super::{Driver, assigned_to, is_for};
 
 /// How long an answer may take.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,8 +35,7 @@ impl Driver {
         calls: &mut JoinSet<()>,
     ) {
         while calls.try_join_next().is_some() {}
-        let mut heartbeat = wire::encode(claims, report, self.state.lock().assigned.index);
-        heartbeat.sending = self.state.lock().planner.summary(monotonic());
+        let heartbeat = wire::encode(claims, report, self.state.lock().assigned.index);
         let cluster = Arc::clone(&self.cluster.borrow());
         for node in cluster.members.keys().filter(|node| **node != self.me.node) {
             calls.spawn(Arc::clone(self).call(*node, heartbeat.clone()));
@@ -83,17 +82,12 @@ impl Floating for Driver {
         let Some(&Peer::Node(node)) = request.extensions().get::<Peer>() else {
             return Err(Status::permission_denied("only cluster nodes may make this call"));
         };
-        let mut heartbeat = request.into_inner();
-        let sending = heartbeat.sending.take();
+        let heartbeat = request.into_inner();
         let applied = self.assignments.borrow().clone();
         let newer = (applied.index > heartbeat.meta_index).then(|| assigned_to(node, &applied));
         let (claims, report) = wire::decode(node, heartbeat);
         let granted = self.judge(&claims, &applied);
         let mut state = self.state.lock();
-        if let Some(summary) = sending {
-            let State { planner, config, .. } = &mut *state;
-            planner.records.merge(monotonic(), config, summary);
-        }
         if !state.is_idle()
             && state.reports.record(monotonic(), claims.claimant, claims.round, report)
         {

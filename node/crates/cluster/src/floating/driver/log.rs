@@ -47,14 +47,6 @@ pub(super) fn candidacy(previous: Option<&Report>, report: &Report) {
     }
 }
 
-/// Logs the groups whose trial begins, each given with one of its errors.
-pub(super) fn trials(begun: &[(String, String)]) {
-    if let Some((_, error)) = begun.first() {
-        let groups: Vec<_> = begun.iter().map(|(group, _)| group).collect();
-        warn!("floating address {} moves on trial, as no mail leaves: {error}", list(&groups));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,8 @@ use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_base::retry::Retry;
 use convoy_config::{ActiveConfigVersion, Config};
-use convoy_proto::waves::Wave;
+use convoy_proto::waves::{EndCause, Wave};
+use convoy_state::api::put_wave;
 use convoy_state::floating::{MoveError, Mover};
 use convoy_state::health::{Hindrance, Job, Judgement};
 use convoy_state::meta::floating::{Assignments, Batch};
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use super::super::plan::{self, Condition, Inputs, Node, Planner};
+use super::super::plan::{self, Condition, Held, Inputs, Node, Planner};
 use super::super::protocol::SILENCE;
 use super::super::reports::Report;
 use super::{Driver, State, log};
@@ -96,6 +97,14 @@ const fn may_plan(loaded: &ActiveConfigVersion, version: u64, has_addresses: boo
     loaded.version >= version || (loaded.tried >= version && has_addresses)
 }
 
+impl State {
+    /// The group and the node of each chosen hold.
+    pub(super) fn held_groups(&self, is_chosen: impl Fn(&Held) -> bool) -> Vec<(String, NodeId)> {
+        let named = |it: &Held| Some((self.config.group_of(it.address)?.name.to_string(), it.node));
+        self.planner.held.iter().filter(|it| is_chosen(it)).filter_map(named).collect()
+    }
+}
+
 impl Driver {
     pub(super) async fn keep_planning(&self, in_force: watch::Receiver<ActiveConfigVersion>) {
         let (mut view, mut assignments) = (self.live.watch(), self.assignments.clone());
@@ -112,20 +121,11 @@ impl Driver {
             }
             let loaded = in_force.borrow().clone();
             let is_planner = self.is_planner(&loaded);
-            let results = self.deps.meta.health().take_source_results();
-            let held = self.held_addresses();
+            let held = self.holds().into_iter().map(|it| it.1).collect();
             let batch = self.with_inputs(|planner, now, inputs, is_informed| {
                 planner.observe(now, inputs);
                 planner.held = held;
-                for result in results {
-                    planner.records.note(inputs.config, result);
-                }
-                if !is_planner || !is_informed {
-                    planner.stand_by();
-                    return None;
-                }
-                log::trials(&planner.advance_trials(now, inputs));
-                planner.plan(now, inputs)
+                (is_planner && is_informed).then(|| planner.plan(now, inputs))?
             });
             if let Some(batch) = batch {
                 retry.note("assign floating addresses", self.propose(batch).await);
@@ -134,25 +134,43 @@ impl Driver {
         }
     }
 
-    /// The addresses whose mail fails on a node, with that node.
-    fn held_addresses(&self) -> Vec<(IpAddr, NodeId)> {
-        let (waves, now) =
-            (Arc::clone(self.deps.meta.cluster().borrow().waves()), Timestamp::now());
-        let held = waves.iter().filter(|wave| wave.is_active(now.0)).filter_map(Wave::origin);
-        let on_node = held.filter(|origin| origin.node != 0);
-        on_node.filter_map(|it| Some((it.source.parse().ok()?, NodeId(it.node)))).collect()
+    /// The holds on floating addresses that are active or armed.
+    fn holds(&self) -> Vec<(Wave, Held)> {
+        let (waves, now) = (Arc::clone(self.cluster.borrow().waves()), Timestamp::now().0);
+        let held = |wave: &Wave| {
+            let origin = wave.origin().filter(|it| it.node != 0)?;
+            let (address, node) = (origin.source.parse().ok()?, NodeId(origin.node));
+            let (is_active, is_trial) = (wave.is_active(now), wave.is_trial);
+            let counts = is_active || wave.is_armed(now) && wave.end_cause() != EndCause::Released;
+            counts.then(|| (wave.clone(), Held { address, node, is_active, is_trial }))
+        };
+        waves.iter().filter_map(held).collect()
     }
 
-    /// Whether `address` has left `node` on trial, or that node cannot deliver what others can.
+    /// Ends the holds that would undo an operator's move.
+    async fn overrule(&self, is_named: impl Fn(&Held) -> bool) -> Result<(), MoveError> {
+        for (wave, _) in self.holds().iter().filter(|(_, it)| it.is_active && is_named(it)) {
+            let ended = wave.recovered(EndCause::Released, Timestamp::now().0);
+            if !matches!(timeout(TIMEOUT, put_wave(&*self.deps.meta, ended)).await, Ok(Ok(Some(_))))
+            {
+                return Err(MoveError::Unavailable(format!(
+                    "cannot end wave {}: try again",
+                    wave.id
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether `address` is held on `node`, or that node cannot deliver what others can.
     #[must_use]
     pub fn has_failed_on(&self, address: IpAddr, node: NodeId) -> bool {
-        let judgement = self.deps.meta.health().judgement(self.me.node);
-        let is_held = self.held_addresses().contains(&(address, node));
-        let state = self.state.lock();
-        let group = state.config.group_of(address);
-        is_held
-            || group.is_some_and(|it| state.planner.records.has_left(monotonic(), &it.name, node))
-            || judgement.is_cut_off(node, address.is_ipv6())
+        let (holds, config) = (self.holds(), self.deps.config.load());
+        let group = |address| config.floating.group_of(address).map(|it| &it.name);
+        holds
+            .iter()
+            .any(|(_, it)| it.is_active && it.node == node && group(it.address) == group(address))
+            || self.deps.meta.health().judgement(self.me.node).is_cut_off(node, address.is_ipv6())
     }
 
     /// Whether this node leads `meta` and has a configuration with which it may plan.
@@ -242,12 +260,19 @@ impl Mover for Driver {
                 Some(group) => plan::move_group(inputs, group, node),
                 None => Err(format!("{group} is no floating address or group")),
             };
+            let config = self.deps.config.load_full();
+            let is_own =
+                |it: &Held| config.floating.group_of(it.address).is_some_and(|it| it.name == group);
+            self.overrule(|it| it.node == node && is_own(it)).await?;
             self.change(decide).await.map(drop)
         })
     }
 
     fn rebalance(&self) -> BoxFuture<'_, Result<BTreeMap<IpAddr, NodeId>, MoveError>> {
-        Box::pin(self.change(|inputs| Ok(plan::rebalance(inputs))))
+        Box::pin(async {
+            self.overrule(|_| true).await?;
+            self.change(|inputs| Ok(plan::rebalance(inputs))).await
+        })
     }
 }
 

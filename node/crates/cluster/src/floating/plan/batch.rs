@@ -34,8 +34,6 @@ pub(super) enum MoveReason {
     Unconfigured,
     /// No mail leaves from the group on this node.
     Trial(NodeId),
-    /// None has left on this node either.
-    FailedTrial(NodeId),
 }
 
 impl MoveReason {
@@ -50,7 +48,6 @@ impl MoveReason {
                 Some(condition) => format!("{node} {}", condition.phrase()),
             },
             Self::Trial(node) => format!("on trial, because no mail leaves from it on {node}"),
-            Self::FailedTrial(node) => format!("no mail has left during the trial on {node}"),
             Self::New => "no node was assigned".to_owned(),
             Self::Regrouped => "a group stays together".to_owned(),
             Self::Preferred => "the preferred node is available".to_owned(),

@@ -22,23 +22,8 @@ pub(super) struct Policy {
     pub(super) excused: BTreeSet<NodeId>,
     /// Whether manual assignments stay in force.
     pub(super) keeps_manual: bool,
-    /// What trial moves require, by the name of the group.
-    pub(super) restrictions: BTreeMap<String, Restriction>,
-}
-
-/// Narrows the candidates of a group, unless no healthy one would remain.
-pub(super) enum Restriction {
-    Only { node: NodeId, manual: bool, reason: MoveReason },
-    Avoid(Vec<NodeId>),
-}
-
-impl Restriction {
-    fn allows(&self, candidate: NodeId) -> bool {
-        match self {
-            Self::Only { node, .. } => *node == candidate,
-            Self::Avoid(nodes) => !nodes.contains(&candidate),
-        }
-    }
+    /// By the name of a group, the nodes on which its mail has failed, and whether it still does.
+    pub(super) avoided: BTreeMap<String, Vec<(NodeId, bool)>>,
 }
 
 /// The addresses of one group that no node has statically.
@@ -55,8 +40,8 @@ struct Group {
     manual: bool,
     /// Why an address would leave a node that could keep the group.
     reason: MoveReason,
-    /// The reason, if a trial dictates the node.
-    trial: Option<MoveReason>,
+    /// The nodes that are no candidates only because the group's mail has failed there.
+    avoided: Vec<NodeId>,
 }
 
 /// Where every configured address should be.
@@ -106,20 +91,21 @@ impl<'a> Layout<'a> {
         }
         preferred.extend(preferred_nodes(inputs, configured));
         let mut candidates = candidates(inputs, &addresses, policy);
-        let restriction = policy.restrictions.get(&*configured.name).filter(|it| {
-            candidates.iter().any(|node| it.allows(*node) && inputs.is(*node, Condition::Healthy))
-        });
-        candidates.retain(|node| restriction.is_none_or(|it| it.allows(*node)));
+        let mut failed = policy.avoided.get(&*configured.name).cloned().unwrap_or_default();
+        // The last healthy node is never avoided, and one that still fails is used last.
+        failed.sort_by_key(|(_, is_active)| !is_active);
+        let mut avoided = Vec::new();
+        for (node, _) in failed {
+            if candidates.iter().any(|it| *it != node && inputs.is(*it, Condition::Healthy)) {
+                avoided.extend(candidates.extract_if(.., |it| *it == node));
+            }
+        }
         let keeper = keeper(inputs, &addresses, &candidates);
         let origin = keeper.map(|(node, _)| node);
         let manual = policy.keeps_manual && keeper.is_some_and(|(_, manual)| manual);
-        let (manual, trial) = match restriction {
-            Some(Restriction::Only { manual, reason, .. }) => (*manual, Some(*reason)),
-            Some(Restriction::Avoid(_)) | None => (manual, None),
-        };
         let reason = MoveReason::Regrouped;
         let group =
-            Group { addresses, candidates, preferred, origin, node: None, manual, reason, trial };
+            Group { addresses, candidates, preferred, origin, node: None, manual, reason, avoided };
         self.groups.push(group);
         if let Some(node) = origin {
             self.put(self.groups.len() - 1, node, reason);
@@ -294,8 +280,10 @@ fn decide(inputs: Inputs<'_>, group: &Group, address: IpAddr) -> Decision {
             let is_able = inputs.is(node, Condition::Healthy) && group.candidates.contains(&node);
             if is_able {
                 group.reason
+            } else if group.avoided.contains(&node) {
+                MoveReason::Trial(node)
             } else {
-                group.trial.unwrap_or(MoveReason::Unavailable(node))
+                MoveReason::Unavailable(node)
             }
         }
     };

@@ -63,7 +63,7 @@ impl Stability {
             stable: stable.into_iter().map(|(id, _)| *id).collect(),
             flapping: flapping.map(|(id, _)| *id).collect(),
             keeps_manual: true,
-            restrictions: BTreeMap::new(),
+            avoided: BTreeMap::new(),
         }
     }
 }

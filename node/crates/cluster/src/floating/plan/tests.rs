@@ -1,7 +1,5 @@
 //! Tests of the planner. A scenario is a list of steps, each with the layout that must follow.
 
-mod trials;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -381,4 +379,28 @@ fn a_group_leaves_a_hindered_node_only_for_a_better_one() {
     assert_eq!(owner_after(&[Minutes(1)]), 1);
     assert!(world.records.iter().any(|record| record.contains("n1 has a full disk")));
     assert_eq!(world.move_group(1, 2).unwrap_err(), "n2 has a full disk");
+}
+
+#[test]
+fn a_group_leaves_the_nodes_on_which_it_is_held_but_not_the_last() {
+    let mut world = check(&[(Configure("1-2 group=a prefer=n1,n2; 3 prefer=n1"), "1 1 1")]);
+    // Each hold is a node, and whether the hold is active instead of armed.
+    for (holds, expected) in [
+        (&[(1, true)][..], "2 2 1"),
+        (&[(1, true), (2, true)], "3 3 1"),
+        (&[(1, false), (2, false)], "3 3 1"),
+        (&[(2, false), (1, false), (3, true)], "1 1 1"),
+        (&[(2, true), (3, true), (1, true)], "1 1 1"),
+    ] {
+        let held = |&(node, is_active): &(u64, bool)| Held {
+            address: address(1),
+            node: NodeId(node),
+            is_active,
+            is_trial: false,
+        };
+        world.planner.held = holds.iter().map(held).collect();
+        world.step(Minutes(20));
+        assert_eq!(world.layout(), expected, "{holds:?}");
+    }
+    assert!(world.records.iter().any(|it| it.ends_with("no mail leaves from it on n1")));
 }

@@ -13,7 +13,7 @@ use convoy_state::blocker::scope_of;
 use convoy_state::model::OpenRecipient;
 
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::judge::{Effect, Greylisting, Verdict};
+use crate::outcome::judge::{Effect, Greylisting, NodeFault, Verdict};
 use crate::outcome::retry::LIMITED_DEFERRALS;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
@@ -52,10 +52,9 @@ pub(super) async fn apply(sent: Sent<'_>, verdicts: &mut [(usize, Verdict)]) {
     let now = Timestamp::now();
     if rows.iter().any(|wave| wave.is_active(now.0)) {
         sent.note_server(&rows, answers.iter().any(|it| it.is_delivered));
-        session.avoid_held_addresses();
         let interval = session.settings.retry_after.first().copied().unwrap_or(Duration::ZERO);
         let interval = if waves.hold_all(&config) { interval.min(FIRST_PROBE) } else { interval };
-        let kind = kind_of(envelope, &session.queue.domain);
+        let kind = kind_of(envelope);
         if waves.tally.lock().note((&answers, kind), &rows, interval, now) {
             waves.news.notify_one();
         }
@@ -115,6 +114,13 @@ async fn look_up(
 ) -> (Arc<Vec<Wave>>, bool) {
     let shared = &sent.session.shared;
     let (waves, rows, now) = (&shared.waves, shared.waves.rows(), Timestamp::now());
+    // Mail that waits may still show that only some origins fail.
+    let is_of_mail = |it: Ruling<'_>| matches!(it, Ruling::Hold(wave) if wave.origin().is_none());
+    let waits = |it: &&Answer<'_>| it.settled(&rows, now).is_some_and(is_of_mail);
+    for answer in answers.iter().filter(waits) {
+        let failures = Vec::from_iter(answer.refusal.clone());
+        waves.add(Attempts { is_held: true, ..sent.sum(answer.mail.clone(), 0, failures) });
+    }
     let is_open = |it: &Answer<'_>| it.refusal.is_some() && it.settled(&rows, now).is_none();
     let mut open: Vec<_> = answers.iter_mut().zip(positions).filter(|it| is_open(it.0)).collect();
     let refusals = open.iter_mut().filter_map(|(it, i)| Some((it.refusal.as_mut()?, *i)));
@@ -127,8 +133,9 @@ async fn look_up(
         refusals.into_iter().zip(found).for_each(|(it, was)| it.was_accepted = was);
     }
     let holds_all = waves.hold_all(&sent.session.config);
-    let is_verdict =
-        |it: &Answer<'_>| it.refusal.as_ref().is_some_and(|it| it.fault() == Fault::Other);
+    let is_verdict = |it: &Answer<'_>| {
+        it.refusal.as_ref().is_some_and(|it| it.fault() == Fault::Other && !it.may_be_local)
+    };
     let is_new =
         |it: &&Answer<'_>| it.before != Before::Rechecked && (holds_all || !is_verdict(it));
     let sum = |it: &Answer<'_>| sent.sum(it.mail.clone(), 0, Vec::from_iter(it.refusal.clone()));
@@ -175,15 +182,12 @@ impl Sent<'_> {
     fn count(self, mail: WaveScope, i: usize, verdict: &Verdict) {
         let waves = &self.session.shared.waves;
         if verdict.outcome.class == Class::Delivered {
-            return waves.tally.lock().add(self.sum(mail, 1, Vec::new()));
+            return waves.add(self.sum(mail, 1, Vec::new()));
         }
         // Otherwise the dead addresses would form a run while a server greylists the others.
         let is_first = before(&self.loaded.waiting[i]) == Before::Untried;
         if verdict.of_reply().is_some() && is_first {
-            waves
-                .tally
-                .lock()
-                .add(Attempts { deferred: 1, ..self.sum(mail.clone(), 0, Vec::new()) });
+            waves.add(Attempts { deferred: 1, ..self.sum(mail.clone(), 0, Vec::new()) });
         }
         // These replies are the business of shaping and of the retry schedule. After a mailing, the
         // retries of full mailboxes can be all that a healthy node sends.
@@ -191,7 +195,9 @@ impl Sent<'_> {
             || verdict.is_excess
             || verdict.greylisting() == Greylisting::Stated
             || verdict.reading.cause == Cause::MailboxFull && !is_first;
+        let source = self.path.nodes.and_then(|it| it.source);
         let may_move = waves.hold_all(&self.session.config)
+            || source.is_some_and(|it| self.session.shared.routing.egress.fails_over(it))
             || verdict.node_fault.is_some_and(|it| {
                 it.allows_other_node(self.session.config.retries_from_other_node)
             });
@@ -204,8 +210,7 @@ impl Sent<'_> {
                 || actions.disable_source.is_some();
             let weight = if stops { FAILURES.div_ceil(2) } else { 1 };
             let failures = vec![self.failure(i, verdict, Fault::Other); weight];
-            waves.tally.lock().add(self.sum(mail, 0, failures));
-            waves.failures.notify_one();
+            waves.add(self.sum(mail, 0, failures));
         }
     }
 
@@ -246,12 +251,23 @@ impl Sent<'_> {
     fn sum(self, mail: WaveScope, accepted: u32, failures: Vec<Refusal>) -> Attempts {
         let (leader, message) =
             (self.session.shared.waves.me(), hash(self.loaded.stored.envelope.id));
-        Attempts { mail: Some(mail), leader, accepted, deferred: 0, failures, message }
+        let pool = self.loaded.stored.envelope.vmta_pool.as_ref();
+        let choice = pool.unwrap_or(&self.session.queue.vmta).clone();
+        Attempts {
+            mail: Some(mail),
+            leader,
+            accepted,
+            failures,
+            message,
+            choice,
+            ..Default::default()
+        }
     }
 
     fn answer(self, i: usize, verdict: &Verdict) -> Answer<'_> {
         Answer {
             mail: self.mail(i),
+            leader: self.session.shared.waves.me(),
             before: before(&self.loaded.waiting[i]),
             reply: &verdict.outcome.reply,
             is_delivered: verdict.outcome.class == Class::Delivered,
@@ -271,13 +287,18 @@ impl Sent<'_> {
             (is_refusal && is_plain && !is_too_large).then(|| session.shared.config.load())?;
         let holds_all =
             session.shared.waves.are_on(&config).then(|| session.shared.waves.hold_all(&config))?;
-        let is_routed = !session.settings.smtp_hosts.is_empty() && *phase != Phase::End;
         let fault = match (reading.cause, reading.scope) {
             (Cause::BadMailbox, _) => Fault::Mailbox,
             (Cause::Unknown, _) | (Cause::Policy, Some(Scope::RecipientDomain)) => Fault::Receiver,
-            (Cause::Policy, None) if is_routed && holds_all => Fault::Receiver,
-            (Cause::Authentication | Cause::InvalidSender, _) if holds_all => Fault::Sender,
-            _ => Fault::Other,
+            // The verdicts on content and reputation. A policy that has seen the content is one too.
+            (Cause::Content | Cause::Reputation | Cause::Listed | Cause::Blocked, _) => {
+                Fault::Other
+            }
+            (Cause::Policy, _) if *phase == Phase::End => Fault::Other,
+            _ if !holds_all => Fault::Other,
+            (Cause::MailboxFull, _) => Fault::Mailbox,
+            (Cause::Authentication | Cause::InvalidSender, _) => Fault::Sender,
+            _ => Fault::Receiver,
         };
         let envelope = &self.loaded.stored.envelope;
         let learns = session.shared.store.learning(config.learning.defaults, envelope).hard_bounces;
@@ -297,6 +318,8 @@ impl Sent<'_> {
             reply: quoted(verdict.text(), address.local()),
             is_unknown: cause == Cause::Unknown,
             fault: fault.into(),
+            may_be_local: verdict.node_fault.is_some_and(|it| it != NodeFault::Throttling),
+            was_held: before(&self.loaded.waiting[i]) == Before::Held,
             ..Refusal::default()
         }
     }

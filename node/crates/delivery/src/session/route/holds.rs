@@ -29,12 +29,14 @@ pub(super) async fn after_queue_failure(
     }
     if verdict.reason == Some(Reason::NoSuchDomain) && failure.bounces() && !session.is_rollup {
         let scope = WaveScope { domain: session.queue.domain.clone(), ..session.path_scope() };
-        let sum = mail::failure(
-            scope.clone(),
-            Fault::Domain,
-            verdict.text(),
-            session.ready.clamp(1, RUN),
-        );
+        let (source, mut due) = (&session.shared.store.source, 0);
+        for (group, _) in source.led() {
+            due += source
+                .due(group, session.queue.clone(), Timestamp(0), Timestamp::now(), RUN)
+                .await
+                .len();
+        }
+        let sum = mail::failure(scope.clone(), Fault::Domain, verdict.text(), due.clamp(1, RUN));
         let holds = |wave: &Wave| {
             wave.fault() == Fault::Domain
                 && wave.is_active(Timestamp::now().0)
@@ -56,9 +58,9 @@ pub(super) async fn after_queue_failure(
             || !session.sources().is_empty()
             || session.shared.backoff.has_disabled_sources());
     if is_local && !path.is_extra && !is_explained {
-        session.count_unopened(None, verdict.text(), FAILURES.div_ceil(2));
+        session.count_unopened(None, verdict.text(), (FAILURES.div_ceil(2), false));
     } else if verdict.is_vague_deferral() {
         // No second node is tried, since this may be greylisting. So it takes twice the evidence.
-        session.count_unopened(None, verdict.text(), FAILURES.div_ceil(4));
+        session.count_unopened(None, verdict.text(), (FAILURES.div_ceil(4), false));
     }
 }

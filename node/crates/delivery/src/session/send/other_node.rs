@@ -1,5 +1,5 @@
 //! Decides whether a failed transaction is repeated at once from another node, in case the fault is
-//! this node's. It also reports each node's results to the cluster, which compares them.
+//! this node's. It also reports the results to the monitor of this node's uplink.
 //!
 //! A message is repeated in this way at most once for each recorded attempt. It is not repeated
 //! after its final dot, because the server may have accepted it; its next retry then uses another
@@ -11,7 +11,7 @@ use std::time::Duration;
 use convoy_base::clock::monotonic;
 use convoy_base::id::QueueName;
 use convoy_config::settings::SourceHost;
-use convoy_message::{Class, Outcome, Reason};
+use convoy_message::{Class, Reason};
 use convoy_smtp::client::RcptResult;
 
 use super::domains;
@@ -96,7 +96,7 @@ pub(super) fn choose(
         report_success(session, link, ended, path);
         return planned;
     };
-    report_failure(session, ended, path, &verdict.outcome);
+    report_failure(session, ended, path);
     let own = FailedTransaction { path, fault, is_permanent: verdict.is_permanent };
     // With holds, rates find a node's fault, so even the offers that are accepted must be few.
     let is_refusal = fault == NodeFault::Refusal && verdict.outcome.class == Class::Bounced;
@@ -235,19 +235,12 @@ fn report_success(
         link.scope.reported_at = Some(now);
         session.memory(|it| it.second_address_until = None);
         let domain = domains::first_domain(session, &ended.prepared.loaded);
-        session.observe(domain.as_deref(), path, None);
+        session.observe(domain.as_deref(), path, false);
     }
 }
 
-fn report_failure(
-    session: &SessionContext,
-    ended: &EndedTransaction,
-    path: NodePath,
-    outcome: &Outcome,
-) {
-    // The text of a reply may repeat the recipient.
-    let refusal = outcome.reply.get(..3).map(|code| format!("{} replies {code}", outcome.mta));
+fn report_failure(session: &SessionContext, ended: &EndedTransaction, path: NodePath) {
     let domain = domains::first_domain(session, &ended.prepared.loaded);
-    session.observe(domain.as_deref(), path, Some(refusal.as_ref().unwrap_or(&outcome.reason)));
+    session.observe(domain.as_deref(), path, true);
     session.retry_when_addresses_change(path);
 }

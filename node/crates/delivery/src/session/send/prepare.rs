@@ -24,7 +24,7 @@ use crate::limits::PreemptStage;
 use crate::messages::{Batch, BatchEnd};
 use crate::observe::trace::LineKind;
 use crate::session::context::{SessionContext, current_config};
-use crate::session::next_step::{NextStep, TransferResult};
+use crate::session::next_step::{NextStep, TransferResult, is_restrained};
 use crate::session::outgoing::{
     JobOutput, LoadedBatch, NextMessage, PreparedMessage, SigningMessage,
 };
@@ -270,9 +270,7 @@ pub(super) fn signing_job(
 }
 
 pub(crate) fn must_close(session: &SessionContext, link: &SmtpConnection) -> bool {
-    session.permit.stage() > PreemptStage::Stay
-        || session.must_wind_down()
-        || session.is_disabled(link.local)
+    session.permit.stage() > PreemptStage::Stay || is_restrained(session, link)
 }
 
 /// Waits for a message's job, and registers its transaction as in flight.

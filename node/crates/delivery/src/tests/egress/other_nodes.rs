@@ -39,7 +39,7 @@ impl Nodes for ThreeNodes {
     }
 
     fn observe(&self, observation: Observation) {
-        self.seen.lock().push((observation.path.node.0, observation.error.is_none()));
+        self.seen.lock().push((observation.path.node.0, !observation.has_failed));
     }
 
     fn confirms_alone(&self, _: String, _: Option<IpAddr>) -> BoxFuture<'static, bool> {

@@ -11,6 +11,8 @@ use crate::waves::hash;
 const DOMAINS: u64 = 24;
 /// The domains below this number have the same server.
 const HOSTED: u64 = 12;
+const POOL: [&str; 3] = ["192.0.2.51", "192.0.2.52", "192.0.2.53"];
+const FLOATING: &str = "192.0.2.60";
 
 /// Why an attempt fails, if it does.
 type Failing<'a> = &'a dyn Fn(&WaveScope, &mut StdRng) -> Option<Fault>;
@@ -23,6 +25,9 @@ struct World {
     gap: Duration,
     /// The number of jobs of each sender.
     jobs: u64,
+    /// The source addresses of the mail's pool, and the node of the floating one among them.
+    sources: Vec<&'static str>,
+    owner: u64,
     detector: Detector,
     waves: Vec<Wave>,
     failures: usize,
@@ -36,6 +41,8 @@ impl World {
             has_affinity: seed.is_multiple_of(2),
             gap: Duration::from_millis(if seed % 4 < 2 { 50 } else { 2000 }),
             jobs: 1,
+            sources: Vec::new(),
+            owner: 1,
             detector: Detector::default(),
             waves: Vec::new(),
             failures: 0,
@@ -46,12 +53,10 @@ impl World {
 
     fn draw(&mut self) -> WaveScope {
         let number = self.random.random_range(0..DOMAINS);
-        let is_free = |node: &u64| !self.waves.iter().any(|it| it.holds_node(*node, self.now.0));
-        let nodes: Vec<u64> = (1..=3).filter(is_free).collect();
         let pick = if self.has_affinity { number } else { self.random.random() };
         let pick_job = hash((self.now, "job"));
         let (domain, server) = (format!("d{number}.example"), number.max(HOSTED - 1));
-        WaveScope {
+        let mail = WaveScope {
             provider: domain.clone(),
             domain,
             server: format!("192.0.2.{server}"),
@@ -60,14 +65,30 @@ impl World {
             sender: if self.random.random_bool(0.7) { "news.example" } else { "shop.example" }
                 .into(),
             job: if self.jobs > 1 { (pick_job % self.jobs).to_string() } else { String::new() },
-            node: nodes[pick as usize % nodes.len()],
             ..WaveScope::default()
+        };
+        let from =
+            |(node, source): (u64, &str)| WaveScope { node, source: source.into(), ..mail.clone() };
+        let is_open = |path: &WaveScope| {
+            !self.waves.iter().any(|it| it.is_active(self.now.0) && it.has_origin(path, 0))
+        };
+        if self.sources == [FLOATING] {
+            let nodes = [self.owner, 1, 2, 3].into_iter();
+            self.owner = nodes.into_iter().find(|it| is_open(&from((*it, FLOATING)))).unwrap();
+            return from((self.owner, FLOATING));
         }
+        let (all, pick): (Vec<_>, _) = match self.sources.is_empty() {
+            true => ((1..=3).map(|node| from((node, ""))).collect(), pick),
+            false => (self.sources.iter().map(|it| from((1, it))).collect(), self.random.random()),
+        };
+        let open: Vec<_> = all.iter().filter(|it| is_open(it)).collect();
+        open[pick as usize % open.len()].clone()
     }
 
     fn run(&mut self, messages: usize, failing: Failing<'_>) {
         for _ in 0..messages {
             self.now = self.now + self.gap;
+            self.count(Attempts::default());
             let mail = self.draw();
             if self.waves.iter().any(|it| it.is_active(self.now.0) && it.has_mail(&mail)) {
                 continue;
@@ -81,19 +102,21 @@ impl World {
                 }),
                 was_accepted: fault != Fault::Other && hash(self.now) % 100 < 95,
                 fault: fault.into(),
+                may_be_local: fault == Fault::Connection,
                 address: format!("u{}@{}", self.now.0, mail.domain),
                 ..Refusal::default()
             });
             self.failures += usize::from(failure.is_some());
-            let (leader, accepted, message) = (mail.node, failure.is_none().into(), self.now.0);
+            let leader = if self.sources.is_empty() { mail.node } else { hash(self.now) % 3 + 1 };
+            let (accepted, message) = (failure.is_none().into(), self.now.0);
             let failures = Vec::from_iter(failure);
             self.count(Attempts {
                 mail: Some(mail),
                 leader,
                 accepted,
-                deferred: 0,
                 failures,
                 message,
+                ..Attempts::default()
             });
         }
     }
@@ -105,22 +128,35 @@ impl World {
             duration: Duration::from_secs(12 * 3600),
             holds_waves: true,
             holds_all: true,
-            has_other_node: true,
-            floats: &|_| false,
-            has_spare: &|_| true,
+            has_zones: true,
+            nodes: 3,
+            has_outage: &|_| false,
+            group_of: &|source| (source == FLOATING).then(|| source.into()),
+            addresses: &|_| self.sources.len(),
         };
-        let wave = match self.detector.count(attempts, &setting) {
-            None => return,
-            Some(Found::Row(wave)) => *wave,
-            Some(Found::Mail(suspect)) => {
-                self.detector.rates.forget(&suspect);
-                suspect.wave
+        let found = match attempts.mail {
+            Some(_) => self.detector.count(attempts, &setting),
+            None => self.detector.advance(&setting),
+        };
+        for one in found {
+            let wave = match one {
+                Found::Row(wave) => *wave,
+                Found::Mail(suspect) => {
+                    self.detector.rates.forget(&suspect);
+                    suspect.wave
+                }
+            };
+            match self.waves.iter_mut().find(|old| old.id == wave.id) {
+                Some(old) => *old = wave,
+                None => self.waves.push(Wave { id: self.waves.len() as u64 + 1, ..wave }),
             }
-        };
-        match self.waves.iter_mut().find(|old| old.id == wave.id) {
-            Some(old) => *old = wave,
-            None => self.waves.push(Wave { id: self.waves.len() as u64 + 1, ..wave }),
         }
+    }
+
+    fn with_sources(seed: u64, sources: &[&'static str]) -> Self {
+        let mut world = Self { sources: sources.to_vec(), ..Self::new(seed) };
+        world.run(200, &|_, _| None);
+        world
     }
 
     fn holds(&self) -> Vec<WaveScope> {
@@ -157,7 +193,7 @@ fn a_failing_node_is_held_whatever_the_reply_says() {
 
 #[test]
 fn an_address_is_tried_before_its_node_although_each_receiver_has_seen_only_one() {
-    let mut world = World::new(0);
+    let mut world = World { sources: POOL[..2].to_vec(), ..World::new(0) };
     for message in 0..100 {
         let mail = world.draw();
         let is_bad = hash(&mail.domain).is_multiple_of(2);
@@ -175,6 +211,81 @@ fn an_address_is_tried_before_its_node_although_each_receiver_has_seen_only_one(
     }
     let origins: Vec<_> = world.waves.iter().filter_map(Wave::origin).collect();
     assert_eq!(origins, [&WaveScope { source: "192.0.2.52".to_owned(), ..WaveScope::default() }]);
+}
+
+#[test]
+fn two_failing_nodes_are_held_instead_of_the_sender() {
+    nearly_always(|seed| {
+        let (mut world, fault) = (World::new(seed), FAULTS[seed as usize / 4 % 4]);
+        world.run(140, &|mail, _| (mail.node != 1).then_some(fault));
+        let held: BTreeSet<_> = world.holds().iter().map(|it| it.node).collect();
+        expect(&world, held == [2, 3].into() && world.failures <= 50)
+    });
+}
+
+#[test]
+fn an_address_is_held_only_at_the_provider_that_refuses_it() {
+    nearly_always(|seed| {
+        let mut world = World::with_sources(seed / 4 * 4, &POOL);
+        let path = WaveScope {
+            provider: "d20.example".into(),
+            source: POOL[1].into(),
+            ..Default::default()
+        };
+        let is_blocked =
+            |mail: &WaveScope| (&mail.provider, &mail.source) == (&path.provider, &path.source);
+        world.random = StdRng::seed_from_u64(seed);
+        world.run(5000, &|mail, _| is_blocked(mail).then_some(Fault::Other));
+        expect(&world, world.holds() == [path.clone()] && world.failures <= 50)
+    });
+}
+
+#[test]
+fn an_idle_trial_delays_no_other_and_an_armed_hold_opens_again_at_once() {
+    let mut world = World::with_sources(0, &POOL);
+    let fails = |source| {
+        move |mail: &WaveScope, _: &mut StdRng| (mail.source == source).then_some(Fault::Other)
+    };
+    while world.waves.is_empty() {
+        world.run(1, &fails(POOL[0]));
+    }
+    // The mail of the first trial has ended, and the next is that of other jobs.
+    (world.jobs, world.failures) = (2, 0);
+    world.run(1000, &fails(POOL[1]));
+    assert!(world.waves[0].is_trial && world.waves[0].is_active(world.now.0));
+    assert!(world.holds().iter().any(|it| it.source == POOL[1]) && world.failures <= 30);
+
+    (world.now, world.failures) = (world.now + FIRST_HOLD, 0);
+    world.run(1000, &fails(POOL[1]));
+    assert_eq!(world.failures, FEW_FAILURES);
+    let last = world.waves.last().unwrap();
+    assert!(Timestamp(last.ends_at).since(Timestamp(last.started_at)) >= 2 * FIRST_HOLD);
+}
+
+#[test]
+fn a_silent_floating_address_tries_each_node_and_then_pauses() {
+    for (working, confirmed, trials) in [(2, 1, 1), (3, 2, 2), (0, 0, 2)] {
+        let mut world = World::with_sources(2, &[FLOATING]);
+        world.run(30, &|mail, _| (mail.node != working).then_some(Fault::Connection));
+        assert_eq!(
+            (world.holds().len(), world.waves.len()),
+            (confirmed, trials),
+            "{:?}",
+            world.waves
+        );
+        assert!(working == 0 || world.owner == working && world.failures <= 14);
+    }
+    let mut world = World::with_sources(0, &[FLOATING]);
+    world.run(3000, &|mail, _| (mail.domain == "d20.example").then_some(Fault::Connection));
+    assert_eq!(world.waves, []);
+}
+
+#[test]
+fn small_domains_that_vanish_together_are_held_as_a_zone() {
+    let mut world = World::new(0);
+    world.run(1000, &|_, _| Some(Fault::Domain));
+    assert_eq!(world.holds(), [WaveScope { zone: "example".into(), ..WaveScope::default() }]);
+    assert!(world.failures <= 50, "{}", world.failures);
 }
 
 #[test]

@@ -47,6 +47,10 @@ impl MetaMachine {
             changes.put(Table::State, keys::LAST_WAVE, &wave.id.to_be_bytes());
         }
         wave.revision += 1;
+        // A replica of format 6 would not store it.
+        if self.cluster.level < 7 {
+            wave.end_cause = 0;
+        }
         wave.kinds.truncate(MAX_KINDS);
         for text in [&mut wave.reply, &mut wave.evidence] {
             text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
