@@ -389,6 +389,22 @@ impl Cluster {
         Err(last)
     }
 
+    /// Pauses queues, also if some nodes cannot confirm that.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no node has stored the pause.
+    pub async fn pause_despite_faults(&self, queues: &str) -> Result<()> {
+        let mut last = anyhow::anyhow!("no node is running");
+        for number in self.all_running() {
+            match self.mtactl(number, &["pause", "queue", queues]).await {
+                Err(error) if !format!("{error:#}").contains("has not confirmed") => last = error,
+                _ => return Ok(()),
+            }
+        }
+        Err(last)
+    }
+
     /// The cluster status according to the first node that responds.
     ///
     /// # Errors

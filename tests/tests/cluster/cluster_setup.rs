@@ -187,7 +187,7 @@ async fn a_join_names_all_missing_files_and_a_node_votes_only_after_it_has_run()
     let mut second = spawn_node(two.path(), &join)?;
     first.wait_for_log("waiting for n2 to complete its start").await?;
     second.kill().await?;
-    first.mtactl(&["pause", "job", "trial"]).await?;
+    first.mtactl(&["tenant", "create", "trial"]).await?;
     first.submit("alone@example.net", "").await?;
     ensure!(!first.log().contains("the voters are now n1 n2"), "{}", first.log());
 

@@ -223,7 +223,8 @@ async fn actions_outlive_the_node_that_received_them() -> Result<()> {
     let lists = cluster.json(2, &["show", "actions", "--suppressions"]).await?;
     assert_eq!(actions(&lists), ["suppress add bob@b.test: 1 changed, 0 unchanged, 0 skipped"]);
 
-    let paused = cluster.mtactl(1, &["pause", "job", "*"]).await?;
+    let paused = cluster.mtactl(1, &["pause", "job", "*"]).await.err();
+    let paused = paused.context("a pause that a node has not confirmed has succeeded")?.to_string();
     ensure!(paused.contains("n1 has not confirmed the pause"), "{paused}");
     assert_eq!(sent(&sink), "");
     Ok(())

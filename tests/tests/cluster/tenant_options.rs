@@ -95,7 +95,9 @@ async fn options_are_set_by_every_tool_kept_by_other_changes_and_restored() -> R
     ensure!(site.node.json(&["backup", &file]).await?["saved"]["options"] == 3);
     site.mtactl("tenant delete acme --with-credentials").await?;
     ensure!(site.json("tenant create acme").await?["tenant"]["maxSuppressions"].is_null());
-    ensure!(site.node.json(&["restore", &file]).await?["restored"]["options"] == 2);
+    ensure!(
+        site.node.json(&["restore", &file, "--revive", "ann"]).await?["restored"]["options"] == 2
+    );
     ensure!(site.json("tenant list").await?["tenant"][0]["maxSuppressions"] == 7);
     ensure!(site.json("user show ann").await?["transactional"] == true);
     let (_, ann) = site.rest(&admin, "PATCH /users/ann", json!({"options": {}})).await?;

@@ -277,7 +277,10 @@ async fn a_secret_survives_sealing_and_a_restore_after_its_tenant_is_deleted() -
     ensure!(!saved.contains(&endpoint.url()), "the URL is not sealed");
     node.mtactl(&words("tenant delete acme")).await?;
     assert_eq!(node.json(&words("webhook list")).await?["webhook"], json!([]));
-    assert_eq!(node.json(&["restore", &file]).await?["restored"]["webhooks"], 1);
+    assert_eq!(
+        node.json(&["restore", &file, "--revive", "main"]).await?["restored"]["webhooks"],
+        1
+    );
 
     node.mtactl(&words("webhook test main --tenant acme")).await?;
     ensure!(endpoint.posts().pop().context("no request")?.is_signed_with(&secret)?);

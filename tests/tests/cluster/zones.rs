@@ -120,7 +120,7 @@ async fn six_nodes_in_three_zones_survive_the_loss_of_a_zone() -> Result<()> {
     // Show that the other Raft groups work too: accounting rows need the accounting group, and a
     // pause needs the meta group.
     settle(&test_run, source).await?;
-    test_run.cluster.mtactl_any(&["pause", "queue", "other.example/*"]).await?;
+    test_run.cluster.pause_despite_faults("other.example/*").await?;
 
     test_run.cluster.restart(0).await?;
     test_run.cluster.restart(1).await?;

@@ -40,7 +40,7 @@ impl Engine<'_> {
         if let Some(node) = smaller {
             self.resize(node, SMALLER_DISK_MIB)?;
         }
-        self.test_run.cluster.mtactl_any(&["pause", "queue", mail::BULK_QUEUES]).await?;
+        self.test_run.cluster.pause_despite_faults(mail::BULK_QUEUES).await?;
         let (source, bulk) = (self.source_without_tenant(), self.bulk_load(BACKLOG_MESSAGES));
         let load = Load { source, fails_over: false, retries: 3, ..bulk };
         let (first_id, before) = (load.first_id, self.disk_states()?);
