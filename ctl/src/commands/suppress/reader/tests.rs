@@ -222,7 +222,7 @@ fn only_the_contacts_that_a_status_column_marks_are_imported() {
         ),
         ("bounced_at", "ann,31.01.24/eve,0001-01-01T00:00:00Z/joe,1970-01-01/bob,31 Jan 2024"),
         ("status,reason", "ann,5.1.1,unknown/bob,,active"),
-        ("Delivery status", "ann,550 no such user/eve,2.0.0 (success)/bob,4.4.7"),
+        ("status", "ann,550 no such user/eve,2.0.0 (success)/bob,4.4.7"),
         (
             "Do Not Email,Do Not Mail,DoNotCall,No Bulk Emails",
             "ann,1,0,0,1/eve,0,1,1,0/bob,1,0,0,0",

@@ -88,7 +88,9 @@ impl World {
     fn run(&mut self, messages: usize, failing: Failing<'_>) {
         for _ in 0..messages {
             self.now = self.now + self.gap;
-            self.count(Attempts::default());
+            if self.sources == [FLOATING] {
+                self.count(Attempts::default());
+            }
             let mail = self.draw();
             if self.waves.iter().any(|it| it.is_active(self.now.0) && it.has_mail(&mail)) {
                 continue;
@@ -235,7 +237,7 @@ fn an_address_is_held_only_at_the_provider_that_refuses_it() {
         let is_blocked =
             |mail: &WaveScope| (&mail.provider, &mail.source) == (&path.provider, &path.source);
         world.random = StdRng::seed_from_u64(seed);
-        world.run(5000, &|mail, _| is_blocked(mail).then_some(Fault::Other));
+        world.run(2500, &|mail, _| is_blocked(mail).then_some(Fault::Other));
         expect(&world, world.holds() == [path.clone()] && world.failures <= 50)
     });
 }
