@@ -46,11 +46,14 @@ pub(super) struct Setting<'a> {
 impl Setting<'_> {
     /// The hold on an origin or on several providers that explains a provider's recent failures.
     fn hold_for(&self, provider: &ProviderOverview) -> Option<&Wave> {
-        let ProviderOverview { name, last_error: error, .. } = provider;
-        let is_alike = |kind: &ReplyKind| match is_negative(error) {
-            true if !error.starts_with(&kind.code.to_string()) => false,
-            true => self.config.read_reply(error, &Echoes::default()).cause.name() == kind.cause,
-            false => kind.code == 0 && !error.is_empty(),
+        let ProviderOverview { name, last_error, .. } = provider;
+        let server_reply = Some(last_error).filter(|it| is_negative(it));
+        let is_alike = |kind: &ReplyKind| match server_reply {
+            Some(reply) => {
+                reply.get(..3).and_then(|code| code.parse().ok()) == Some(kind.code)
+                    && self.config.read_reply(reply, &Echoes::default()).cause.name() == kind.cause
+            }
+            None => kind.code == 0 && !last_error.is_empty(),
         };
         let has_provider = |wave: &Wave| match wave.origin() {
             Some(origin) => origin.provider.is_empty() || origin.provider == *name,
