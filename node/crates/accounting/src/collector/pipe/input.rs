@@ -92,7 +92,7 @@ impl Input {
         self.rows.iter().take_while(|(end, ..)| *end <= self.read_bytes).map(|(_, at, _)| *at)
     }
 
-    /// Takes back the unread rows, and ends the input. If the program `goes_on`, it gets the rest of
+    /// Removes the unread rows, and ends the input. If the program `goes_on`, it gets the rest of
     /// a row that it has begun to read. Returns the last handled row, and those in doubt.
     pub(super) fn close(mut self, goes_on: bool) -> io::Result<(Place, Vec<Place>)> {
         // It takes a single read, because the program may be reading too. The pipe is opened again,
