@@ -37,7 +37,7 @@ cd "%{buildroot}"
 cp -R "%{convoy_stage}/prefix" usr
 gzip -9n usr/share/man/man?/*
 install -D -m 644 -t usr/lib/systemd/system "%{convoy_deploy}"/systemd/*.service
-install -D -m 644 -t etc/convoy "%{convoy_deploy}/systemd/config" "%{convoy_deploy}/sample/providers"
+install -D -m 644 -t etc/convoy "%{convoy_deploy}/systemd/config"
 install -D -m 644 -t etc/fail2ban/filter.d "%{convoy_deploy}/fail2ban/convoy.conf"
 mkdir -p var/lib/convoy var/log/convoy
 cp -R "%{convoy_stage}/debug" usr/lib/debug
@@ -85,7 +85,6 @@ fi
 # A configuration can contain passwords.
 %dir %attr(750, root, convoy) /etc/convoy
 %config(noreplace) %attr(640, root, convoy) /etc/convoy/config
-%config(noreplace) %attr(640, root, convoy) /etc/convoy/providers
 %config(noreplace) /etc/fail2ban/filter.d/convoy.conf
 %dir %attr(750, convoy, convoy) /var/lib/convoy
 %dir %attr(750, convoy, convoy) /var/log/convoy

@@ -21,8 +21,7 @@ use convoy_config::source::MemoryFiles;
 use self::directory::{Access, NewFile};
 use self::keys::Certificate;
 use self::layout::{
-    CERTIFICATE_FILE, CONFIG_FILE, DKIM_FILE, KEY_FILE, Layout, PROVIDERS_FILE, TOKEN_FILE,
-    ZONE_FILE,
+    CERTIFICATE_FILE, CONFIG_FILE, DKIM_FILE, KEY_FILE, Layout, TOKEN_FILE, ZONE_FILE,
 };
 use self::new_node::{NewNode, Role};
 pub use self::options::InitOptions;
@@ -30,8 +29,6 @@ use self::options::Ports;
 use self::report::Report;
 use self::web_ports::WebPorts;
 use crate::runtime::print_line;
-
-const PROVIDERS: &str = include_str!("../../deploy/sample/providers");
 
 /// Writes the files, and prints the DNS records and the next commands.
 ///
@@ -76,10 +73,9 @@ fn files(node: &NewNode, role: &Role, zone: &str) -> Result<Vec<NewFile>> {
         NewFile::new(ZONE_FILE, zone.to_owned(), Access::Public),
     ];
     match role {
-        Role::First { domain, dkim, .. } => files.extend([
-            NewFile::new(PROVIDERS_FILE, PROVIDERS.to_owned(), Access::Public),
-            NewFile::new(DKIM_FILE, template::dkim(domain, dkim), Access::Secret),
-        ]),
+        Role::First { domain, dkim, .. } => {
+            files.push(NewFile::new(DKIM_FILE, template::dkim(domain, dkim), Access::Secret));
+        }
         Role::Joining { token, .. } => {
             files.push(NewFile::new(TOKEN_FILE, format!("{}\n", token.text()), Access::Secret));
         }

@@ -105,8 +105,8 @@ struct Arguments {
 enum Command {
     /// Write a configuration for a new node, and exit. See `mtad init --help`.
     ///
-    /// With --domain, the configuration has TLS, a user who may relay, DKIM, limits for the large
-    /// providers and accounting. With --join, the node gets these settings from a cluster. The
+    /// With --domain, the configuration has TLS, a user who may relay, DKIM and
+    /// accounting. With --join, the node gets these settings from a cluster. The
     /// command prints the DNS records to publish. It asks nothing and overwrites nothing.
     #[command(after_help = INIT_EXAMPLES)]
     Init(Box<init::InitOptions>),

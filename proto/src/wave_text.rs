@@ -36,10 +36,18 @@ impl Wave {
     /// The reply and, while the wave is active, what happens next and the commands that end it.
     #[must_use]
     pub fn details(&self) -> Vec<String> {
-        let label = if self.is_manual() { "replies that contain" } else { "reply" };
+        let label = match self.reply.starts_with(['4', '5']) {
+            _ if self.is_manual() => "replies that contain",
+            true => "reply",
+            false => "error",
+        };
         let mut lines = vec![format!("{label}: {}", plain(&self.reply))];
         if self.state() == WaveState::Active {
             lines.push(self.outlook());
+            let is_address = self.origin().is_some_and(|it| it.node == 0);
+            let pool =
+                "after a block, it changes the member of its pool only with route-around-blocks";
+            lines.extend(is_address.then(|| pool.to_owned()));
             lines.push(format!("after the repair: mtactl wave release {}", self.id));
             let confirm = format!("only if the refusals are real: mtactl wave confirm {}", self.id);
             lines.extend(self.origin().is_none().then_some(confirm));

@@ -23,7 +23,6 @@ config:
   shared: |
     <domain *>
         use-starttls yes
-        require-starttls no
         max-smtp-out 20
         bounce-after 4d12h
         retry-after 10m

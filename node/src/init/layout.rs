@@ -8,7 +8,6 @@ pub(super) const CONFIG_FILE: &str = "config";
 pub(super) const CERTIFICATE_FILE: &str = "tls-certificate.pem";
 pub(super) const KEY_FILE: &str = "tls-key.pem";
 pub(super) const DKIM_FILE: &str = "dkim.conf";
-pub(super) const PROVIDERS_FILE: &str = "providers";
 pub(super) const TOKEN_FILE: &str = "join-token";
 pub(super) const ZONE_FILE: &str = "dns-records.zone";
 

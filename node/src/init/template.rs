@@ -6,16 +6,10 @@ use std::path::Path;
 use convoy_proto::format::shell_word;
 
 use super::keys::DkimKey;
-use super::layout::{
-    CERTIFICATE_FILE, CONFIG_FILE, DKIM_FILE, KEY_FILE, PROVIDERS_FILE, TOKEN_FILE, ZONE_FILE,
-};
+use super::layout::{CERTIFICATE_FILE, CONFIG_FILE, DKIM_FILE, KEY_FILE, TOKEN_FILE, ZONE_FILE};
 use super::new_node::{NewNode, Role, USER};
 use super::options::Ports;
 use super::web_ports::WebPorts;
-
-// Delivery's table of decisions is recorded with these two files too.
-const DOMAIN_SETTINGS: &str = include_str!("domains.conf");
-const PROTECTION_SETTINGS: &str = include_str!("protection.conf");
 
 pub(super) fn config(node: &NewNode, role: &Role) -> String {
     let own = node_settings(node);
@@ -116,6 +110,7 @@ fn shared_settings(node: &NewNode, domain: &str, password_hash: &str) -> String 
 #   mtactl config push --shared-part {path}
 
 postmaster postmaster@{domain}
+origin-domain {domain}
 
 # Local clients may read the console, in plaintext. If you grant access to other addresses, remove
 # the last of these lines.
@@ -125,7 +120,9 @@ http-redirect-to-https no
 
 {submission}
 {delivery}
-{PROTECTION_SETTINGS}
+# Send no more mail to an address that does not exist. `mtactl suppress` shows and edits the lists.
+suppress-hard-bounces yes
+
 {accounting}
 # To get a certificate from Let's Encrypt, enable these lines and acme-listener. In a cluster, list
 # the names of all nodes.
@@ -139,20 +136,11 @@ http-redirect-to-https no
 fn submission_settings(password_hash: &str) -> String {
     format!(
         "\
-# All clients must start TLS and authenticate, on every port. A message that lacks Message-ID or
-# Date gets one, because large providers reject it otherwise.
+# All clients must start TLS and authenticate, on every port.
 <source 0/0>
     allow-starttls yes
     require-starttls-before-auth yes
     require-auth yes
-    add-message-id-header yes
-    add-date-header yes
-</source>
-
-# Files in a pickup directory get these fields too.
-<source {{pickup}}>
-    add-message-id-header yes
-    add-date-header yes
 </source>
 
 # Authenticated users may send to any domain. `mtactl user create NAME` adds another user.
@@ -173,11 +161,15 @@ fn submission_settings(password_hash: &str) -> String {
 fn delivery_settings(domain: &str) -> String {
     format!(
         "\
-# Sign mail from {domain} and its subdomains. Encrypt if the receiver offers STARTTLS.
+# Sign mail from {domain} and its subdomains.
 include {DKIM_FILE}
-{DOMAIN_SETTINGS}
-# Limits and back-off rules for the large mailbox providers.
-include {PROVIDERS_FILE}
+
+# These lines take precedence over the built-in values for the large providers.
+<domain *>
+    max-smtp-out 20
+    retry-after 10m
+    bounce-after 4d12h
+</domain>
 "
     )
 }

@@ -54,8 +54,7 @@ fn both_kinds_of_configuration_load_without_warnings_from_any_directory() {
     assert_eq!(config.server.admin_socket, odd.join("mtad.sock"));
     assert_eq!(config.signing_keys("news.example.com", "{default}")[0].key.bits(), 2048);
     assert!(config.learning.defaults.hard_bounces && config.circuit_breakers[0].pauses);
-    let unlisted = config.queue("small.example", "{default}");
-    assert!(config.defers_limits_and_blocks(&unlisted) && unlisted.adaptive_shaping.is_some());
+    assert_eq!(config.origin_domain(), "example.com");
 
     let second = odd.join("../second ");
     initialize(&joining(&second, Timestamp(u64::from(u32::MAX) * 1000))).unwrap();

@@ -50,13 +50,15 @@ pub(super) async fn shared(draw: Draw, mtad: &Path, directory: &Path, ca: &Path)
     if draw.requires_tls {
         delivery += &format!("require-starttls yes\nsmtp-tls-ca-file {}\n", ca.display());
     }
-    let providers = std::fs::read_to_string(out.join("providers"))?;
+    // Earlier releases write this file, and turn signing on.
+    let providers = std::fs::read_to_string(out.join("providers")).unwrap_or_default();
+    text = text.replace("include providers\n", &providers).replace("dkim-sign yes\n", "");
+    delivery += "max-smtp-out 20\n";
     for (old, new) in [
         ("require-auth yes\n", "always-allow-relaying yes\nprocess-x-virtual-mta yes\n"),
         ("include dkim.conf\n", ""),
-        ("dkim-sign yes\n", delivery.as_str()),
+        ("max-smtp-out 20\n", delivery.as_str()),
         ("records d, b, t, rb\n", "records d, b, rb, t, tq\n"),
-        ("include providers\n", providers.as_str()),
     ] {
         ensure!(text.contains(old), "mtad init does not write {old:?}");
         text = text.replacen(old, new, 1);

@@ -219,9 +219,14 @@ async fn observe(cluster: &Cluster, seen: &mut Observations) -> Result<()> {
     // The nodes share a self-signed certificate, and have no DKIM key for the senders.
     let mut others = items(&findings);
     others.retain(|it| it["name"] != "CertificateFaulty" && it["name"] != "SignaturesMissing");
-    seen.subjects.extend(
-        others.iter().map(|it| identity(it).into_iter().flatten().collect::<Vec<_>>().join(" ")),
-    );
+    // A finding about several nodes has no subject, and names them in its text.
+    let subject = |it: &Value| match identity(it).map(Option::unwrap_or_default) {
+        [name, subject] if subject.is_empty() => {
+            format!("{name} {}", it["evidence"].as_str().unwrap_or_default())
+        }
+        words => words.join(" "),
+    };
+    seen.subjects.extend(others.iter().map(subject));
     let all = others.iter().flat_map(identity).flatten().collect::<Vec<_>>().join(" ");
     if seen.findings.last().map_or(!all.is_empty(), |(_, last)| *last != all) {
         seen.findings.push((Instant::now(), all));

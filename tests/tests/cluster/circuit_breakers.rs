@@ -164,7 +164,8 @@ async fn a_bad_list_is_stopped_early_and_other_mail_is_not() -> Result<()> {
 async fn only_the_job_whose_own_mail_is_deferred_is_paused() -> Result<()> {
     let (directory, sink) = (TempDir::new()?, start_sink().await?);
     let rule = "<circuit-breaker slow>\n max-deferral-rate 30%\n min-recipients 10\n\
-        </circuit-breaker>\n<domain *>\n retry-after 1s\n retry-recipients-after 1s\n</domain>\n\
+        </circuit-breaker>\n<domain *>\n retry-after 1s\n retry-recipients-after 1s\n \
+        adaptive-shaping no\n</domain>\n\
         <acct-file deferred.csv>\n records t\n record-fields t jobId\n</acct-file>\n";
     let (node, _) = start_node(&directory, &sink, rule).await?;
     let listener = node.listeners[0];

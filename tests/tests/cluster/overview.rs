@@ -37,7 +37,8 @@ fn config(sink: &Sink) -> String {
         "<source 127.0.0.0/8>\n always-allow-relaying yes\n process-x-virtual-mta yes\n</source>\n\
          <virtual-mta good>\n smtp-source-host {GOOD} good.example\n</virtual-mta>\n\
          <virtual-mta blocked>\n smtp-source-host {BLOCKED} blocked.example\n</virtual-mta>\n\
-         <domain *>\n smtp-hosts [127.0.0.1]:{}\n retry-after 1h\n share-connections no\n</domain>\n",
+         <domain *>\n smtp-hosts [127.0.0.1]:{}\n retry-after 1h\n share-connections no\n \
+         adaptive-shaping no\n</domain>\n",
         sink.address.port()
     )
 }

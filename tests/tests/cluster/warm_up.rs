@@ -160,7 +160,7 @@ async fn a_quota_stays_only_after_a_day_on_which_the_address_was_throttled() -> 
     let config = base_config(directory.path())
         + &configuration(sink.address, " smtp-source-host 127.0.0.7 known.example", cold, 9)
         + HOLDS
-        + "smtp-listener 127.0.0.1:0\n\
+        + "smtp-listener 127.0.0.1:0\nprovider-rules no\n\
            <domain off.example>\n hold-warm-up-when-throttled no\n</domain>\n\
            <domain shaped.example>\n adaptive-shaping yes\n adaptive-interval 1s\n</domain>\n";
     std::fs::write(directory.path().join("config"), config)?;

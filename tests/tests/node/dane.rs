@@ -54,6 +54,8 @@ impl Site {
     ) -> Result<Self> {
         let directories = [TempDir::new()?, TempDir::new()?];
         let zones = SignedZones::start(directories[0].path(), zones).await?;
+        // Without a forger, the default must find out that the name server has signatures.
+        let dane = if forgery.is_some() { "use-dane yes" } else { "" };
         let name_server = match forgery {
             Some(forgery) => forge(zones.address, forgery, "plain").await?,
             None => zones.address,
@@ -64,7 +66,7 @@ impl Site {
              <acct-file acct.csv>\n records d, b, tq\n\
              record-fields d *, dlvTlsVerdict, dlvTlsPolicy, dlvTlsGroup\n\
              record-fields tq *, dlvTlsVerdict, dlvTlsPolicy\n</acct-file>\n\
-             <domain *>\n use-dane yes\n retry-after 1h\n log-tls yes\n</domain>\n",
+             <domain *>\n {dane}\n retry-after 1h\n log-tls yes\n</domain>\n",
             zones.anchors.display()
         );
         for (name, sink) in domains {

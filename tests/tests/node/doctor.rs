@@ -210,9 +210,6 @@ async fn the_advice_for_a_single_node_works_as_printed() -> Result<()> {
         findings(&report, "spf"),
         ["error: end the TXT record open.example with ~all or -all"]
     );
-    let fix = "warning: set `add-message-id-header";
-    assert!(findings(&report, "headers").iter().all(|it| it.starts_with(fix)), "{report}");
-    assert!(!findings(&report, "headers").is_empty(), "{report}");
     let advice = findings(&report, "redundancy").remove(0);
     let commands = Vec::from_iter(advice.split('`').filter_map(|it| it.strip_prefix("mtactl ")));
     assert_eq!(commands.len(), 2, "{advice}");

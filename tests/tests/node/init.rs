@@ -16,7 +16,6 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 const PACKAGED: &str = include_str!("../../../deploy/systemd/config");
-const PROVIDERS: &str = include_str!("../../../deploy/sample/providers");
 
 /// A directory that `mtad init` has written.
 struct Site {
@@ -268,12 +267,12 @@ async fn init_replaces_only_the_unedited_files_of_the_package() -> Result<()> {
     let file = |name| place.path().join(name);
     let arguments = "--domain bücher.example --host-name mx.bücher.example";
     std::fs::write(file("config"), PACKAGED)?;
-    std::fs::write(file("providers"), "# edited\n")?;
+    std::fs::write(file("dkim.conf"), "# edited\n")?;
     let (status, said) = init(place.path(), arguments).await?;
-    ensure!(status == Some(1) && said.contains("already has providers"), "{said}");
+    ensure!(status == Some(1) && said.contains("already has dkim.conf"), "{said}");
     ensure!(std::fs::read_dir(place.path())?.count() == 2);
 
-    std::fs::write(file("providers"), PROVIDERS)?;
+    std::fs::remove_file(file("dkim.conf"))?;
     let (status, said) = init(place.path(), arguments).await?;
     ensure!(status == Some(0) && said.contains("_dmarc.xn--bcher-kva.example. IN TXT"), "{said}");
     ensure!(std::fs::read_to_string(file("config.packaged"))? == PACKAGED);

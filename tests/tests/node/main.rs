@@ -18,6 +18,7 @@ mod credentials;
 mod customers;
 mod dane;
 mod dane_postfix;
+mod defaults;
 mod deletion;
 mod delivery;
 mod dkim;

@@ -79,7 +79,7 @@ impl Site {
              one-click-unsubscribe yes\nunsubscribe-url https://u.example\n\
              <source 127.0.0.1>\n always-allow-relaying yes\n default-virtual-mta local\n\
               verp-default yes\n add-received-header no\n</source>\n\
-             <source mends>\n add-date-header yes\n add-message-id-header yes\n</source>\n\
+             <source bare>\n add-date-header no\n add-message-id-header no\n</source>\n\
              <rewrite-list brand>\n mail-from *@app.example *@bounce.shop.example\n\
              </rewrite-list>\n\
              <virtual-mta local>\n smtp-source-host 127.0.0.2 local.shop.example\n\
@@ -285,8 +285,8 @@ async fn mail_that_gmail_rejects_outright_fails() -> Result<()> {
         ["fail header (Gmail): write a field such as `Date", "fail header (Gmail): write `Mes"];
     let null_mx = "fail sender (Gmail): delete the null MX";
     for (message, options, expected_code, expected) in [
-        (bare, "--from n@bounce.shop.example", 1, &missing[..]),
-        (bare, "--from n@bounce.shop.example --source mends", 0, &[]),
+        (bare, "--from n@bounce.shop.example --source bare", 1, &missing[..]),
+        (bare, "--from n@bounce.shop.example", 0, &[]),
         (
             repeated.as_str(),
             "--from n@bounce.shop.example",

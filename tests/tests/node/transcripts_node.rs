@@ -58,7 +58,8 @@ impl Fixture {
         let base = base_config(directory).replace("mta.example", "mx.example");
         let text = format!(
             "{base}smtp-listener 127.0.0.1:0\nsmtp-server-tls-certificate {}\n{config}\
-             <source 127.0.0.1>\n add-received-header no\n</source>\n\
+             <source 127.0.0.1>\n add-received-header no\n add-date-header no\n \
+             add-message-id-header no\n</source>\n\
              <domain *>\n type file\n file-destination {}/out\n file-format newfile-plain\n\
              </domain>\n<acct-file acct.csv>\n</acct-file>\n",
             server_path.display(),

@@ -372,8 +372,11 @@ async fn helm_upgrades_run_a_new_job_and_restart_pods_only_for_node_settings() -
 fn with_kustomize_only_a_login_allows_relaying() -> Result<()> {
     let text = std::fs::read_to_string(repository("deploy/kubernetes/cluster.conf"))?;
     let config = Config::from_text(&text).ok().context("an invalid file")?;
-    let names: Vec<_> = config.relaying_sources().into_iter().map(|it| it.name).collect();
-    assert_eq!(names, ["{auth}"]);
+    for client in ["10.1.2.3", "172.16.0.9", "192.168.0.9", "127.0.0.1", "fd00::9"] {
+        let may_relay =
+            |source| anyhow::Ok(config.source(client.parse()?, source, None).always_allow_relaying);
+        ensure!(!may_relay(None)? && may_relay(Some("{auth}"))?, "{client}");
+    }
     Ok(())
 }
 

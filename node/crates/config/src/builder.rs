@@ -29,6 +29,7 @@ mod notify;
 pub(crate) mod pattern_list;
 mod privacy;
 mod processors;
+mod providers;
 mod refusal_waves;
 mod replies;
 mod rewriting;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use crate::bundle::{Bundle, BundleFiles, MAX_BUNDLE_BYTES};
 use crate::position::{SourceLine, Text};
+use crate::providers;
 use crate::source::{Files as _, resolve};
 use crate::split::FILE_DIRECTIVES;
 use crate::syntax::file_reader::{EMBEDDED, PREFIX, embedded};
@@ -83,7 +84,8 @@ impl Flattener<'_> {
     }
 
     fn lines(&self, path: &Path) -> Option<Vec<Arc<SourceLine>>> {
-        lexer::decoded_lines(path, &self.files.read(path).ok()?)
+        let built_in = || path.ends_with(providers::FILE).then(|| providers::TEXT.into());
+        lexer::decoded_lines(path, &self.files.read(path).ok().or_else(built_in)?)
     }
 
     fn push(&mut self, line: &str) -> Option<()> {

@@ -31,6 +31,7 @@ mod lookup;
 pub mod manual;
 pub mod model;
 mod position;
+mod providers;
 mod resolve;
 pub mod schema;
 mod secrets;

@@ -62,6 +62,12 @@ impl Config {
         self.holds_failing_mail
     }
 
+    /// The domain of an address that has none.
+    #[must_use]
+    pub fn origin_domain(&self) -> &str {
+        self.origin_domain.as_deref().unwrap_or(&self.server.host_name)
+    }
+
     /// The `<smtp-pattern-list>` of a queue with these settings.
     #[must_use]
     pub fn patterns_of(&self, settings: &DomainSettings) -> Option<&Arc<ReplyPatterns>> {
@@ -183,7 +189,7 @@ impl Config {
     #[must_use]
     pub fn pickup_source(&self) -> SourceSettings {
         let (name, view) = self.rules.sources.view(None, &[PICKUP_SOURCE]);
-        source_settings(name, &view)
+        source_settings(name, &view, true)
     }
 
     /// The source settings for clients of the dummy SMTP service. No `<source>` section applies to
@@ -191,20 +197,19 @@ impl Config {
     #[must_use]
     pub fn dummy_source(&self) -> SourceSettings {
         let (_, view) = self.rules.sources.view(None, &[]);
-        source_settings("dummy-smtp".to_owned(), &view)
+        source_settings("dummy-smtp".to_owned(), &view, true)
     }
 
     /// The source settings for a client that submits over HTTP. The named API source takes
     /// precedence over the sections of the client's networks.
     #[must_use]
     pub fn api_source(&self, client: IpAddr) -> Arc<SourceSettings> {
-        self.source(client, Some(API_SOURCE), None)
+        self.rules.sources.settings(client, (&[API_SOURCE], true), source_settings)
     }
 
     /// The settings of each `<source>` section whose SMTP clients may relay. A named section is
     /// merged only with that of all addresses.
-    #[must_use]
-    pub fn relaying_sources(&self) -> Vec<SourceSettings> {
+    pub(crate) fn relaying_sources(&self) -> Vec<SourceSettings> {
         let table = &self.rules.sources;
         let mut names: Vec<&str> = table.named.keys().map(String::as_str).collect();
         names.retain(|name| ![API_SOURCE, PICKUP_SOURCE].contains(name));
@@ -212,7 +217,7 @@ impl Config {
         let anywhere = Some(Ipv4Addr::UNSPECIFIED.into());
         let named = names.into_iter().map(|name| table.view(anywhere, &[name]));
         let networks = table.networks().map(|network| table.view(Some(network.addr()), &[]));
-        let all = named.chain(networks).map(|(name, view)| source_settings(name, &view));
+        let all = named.chain(networks).map(|(name, view)| source_settings(name, &view, false));
         all.filter(|settings| settings.always_allow_relaying).collect()
     }
 
@@ -256,7 +261,7 @@ impl Config {
     ) -> Arc<SourceSettings> {
         let user = user.map(|user| user.source.as_deref().unwrap_or(AUTH_SOURCE));
         let names: Vec<&str> = user.into_iter().chain(listener_source).collect();
-        self.rules.sources.settings(client, &names, source_settings)
+        self.rules.sources.settings(client, (&names, user.is_some()), source_settings)
     }
 
     /// The source settings for a queued message that came by SMTP or from the pickup directory. A
@@ -267,7 +272,11 @@ impl Config {
         match origin {
             Origin::Smtp { client, user, .. } => {
                 let name = user.as_ref().map(|user| named(user).unwrap_or(AUTH_SOURCE));
-                Some(self.source(*client, name, None))
+                Some(self.rules.sources.settings(
+                    *client,
+                    (name.as_slice(), name.is_some()),
+                    source_settings,
+                ))
             }
             Origin::Pickup { .. } => Some(Arc::new(self.pickup_source())),
             Origin::Api { .. } | Origin::Internal => None,
@@ -497,6 +506,6 @@ impl Config {
     #[must_use]
     pub fn is_shared(&self, domain: &str, vmta: &str) -> bool {
         is_rollup(domain)
-            && (!self.rollups.is_empty() || self.queue(domain, vmta).smtp_hosts.is_empty())
+            && (self.rollups.has_written() || self.queue(domain, vmta).smtp_hosts.is_empty())
     }
 }

@@ -30,7 +30,11 @@ impl Config {
             .filter(|row| is_shown(row))
             .map(|row| {
                 let settings = view.all(row.name);
-                let value = if settings.is_empty() { default(row) } else { values(settings) };
+                let value = match settings {
+                    [] if view.yields(row.name) => NOTHING.to_owned(),
+                    [] => default(row),
+                    _ => values(settings),
+                };
                 let position = settings.last().map(|setting| setting.keyword.position());
                 (row.name.to_owned(), value, position)
             })

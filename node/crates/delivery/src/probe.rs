@@ -183,12 +183,13 @@ impl Prober {
     }
 
     async fn run(self) {
+        self.shared.tls.check_dnssec(&self.settings).await;
         let query = PolicyLookup {
             remote: None,
             tls: &self.shared.tls,
             resolver: self.shared.routing.resolver.as_ref(),
             settings: &self.settings,
-            use_dane: self.settings.use_dane || self.probe.use_dane,
+            use_dane: self.shared.tls.dnssec.allows_dane(&self.settings) || self.probe.use_dane,
             use_mta_sts: self.settings.use_mta_sts || self.probe.use_mta_sts,
             require: RequireTls::Unasked,
             waited: false,

@@ -123,11 +123,11 @@ impl QueueStore {
         }
     }
 
-    /// The options for learning that apply to a message, given the configured ones.
-    pub(crate) fn learning(&self, defaults: LearningOptions, of: &Envelope) -> LearningOptions {
+    /// The options for learning that apply to a message.
+    pub(crate) fn learning(&self, config: &Config, of: &Envelope) -> LearningOptions {
         match &of.tenant {
-            None if defaults == LearningOptions::default() => defaults,
-            name => self.metadata.borrow().learning(defaults, name.as_deref().unwrap_or_default()),
+            None => config.learning.defaults,
+            Some(name) => self.metadata.borrow().learning(config.learning.of_tenants, name),
         }
     }
 

@@ -1,6 +1,7 @@
 //! TLS policy lookup, hosts with broken TLS, and TLS statistics of outbound connections.
 
 pub(crate) mod broken_hosts;
+mod dnssec_support;
 mod implicit;
 pub(crate) mod policy_lookup;
 pub(crate) mod post_quantum;
@@ -8,12 +9,14 @@ pub(crate) mod stats;
 
 use std::sync::Arc;
 
+use convoy_config::DomainSettings;
 use convoy_dns::dnssec::Validate;
 use convoy_tls::connector::Connectors;
 use convoy_tls::mta_sts::StsPolicies;
 use convoy_tls::tlsrpt_event::TlsReports;
 
 use self::broken_hosts::BrokenHosts;
+use self::dnssec_support::DnssecSupport;
 use self::post_quantum::PostQuantum;
 use self::stats::OutboundTlsStats;
 use crate::bounded_map::BoundedMap;
@@ -24,6 +27,7 @@ use convoy_base::serial::Mutex;
 pub(crate) struct OutboundTls {
     /// The DNSSEC-validating resolver.
     pub(crate) validator: Arc<dyn Validate>,
+    pub(crate) dnssec: DnssecSupport,
     pub(crate) sts_policies: Arc<dyn StsPolicies>,
     /// Collects the TLS result of each connection for TLS-RPT.
     pub(crate) reports: Arc<dyn TlsReports>,
@@ -43,6 +47,7 @@ impl OutboundTls {
     ) -> Self {
         Self {
             validator,
+            dnssec: DnssecSupport::default(),
             sts_policies,
             reports,
             connectors: Connectors::default(),
@@ -50,6 +55,13 @@ impl OutboundTls {
             broken_hosts: Arc::default(),
             unverified_logins: Mutex::default(),
             stats: OutboundTlsStats::default(),
+        }
+    }
+
+    /// Brings [`Self::dnssec`] up to date, if these settings depend on it.
+    pub(crate) async fn check_dnssec(&self, settings: &DomainSettings) {
+        if settings.use_dane && !settings.requires_dnssec && settings.use_starttls {
+            Box::pin(self.dnssec.check(&*self.validator)).await;
         }
     }
 }

@@ -272,10 +272,10 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_is_proposed_once_and_only_with_the_directive() {
+    fn a_queue_is_proposed_once_unless_that_is_turned_off() {
         let text = "<virtual-mta warm>\n cold-virtual-mta cold\n</virtual-mta>\n\
             <virtual-mta cold>\n</virtual-mta>\n<domain *>\n max-cold-virtual-mta-msg 1/d,2/d\n\
-            </domain>\n<domain a.example>\n hold-warm-up-when-throttled yes\n</domain>\n";
+            </domain>\n<domain b.example>\n hold-warm-up-when-throttled no\n</domain>\n";
         let config = Arc::new(Config::from_text(text).unwrap());
         let reply = "421 4.7.0 rate limit exceeded";
         let reading = config.read_reply(reply, &Echoes::default());

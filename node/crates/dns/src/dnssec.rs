@@ -69,6 +69,11 @@ pub enum DnssecError {
 
 /// A resolver that validates DNSSEC.
 pub trait Validate: Resolve {
+    /// Whether the name servers return signatures now; `None` if that is unknown.
+    fn has_signatures(&self) -> BoxFuture<'_, Option<bool>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// MX records of `domain`.
     fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, DnssecError>>;
 

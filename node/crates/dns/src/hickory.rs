@@ -492,6 +492,20 @@ impl SystemResolver {
 }
 
 impl Validate for SystemResolver {
+    fn has_signatures(&self) -> BoxFuture<'_, Option<bool>> {
+        Box::pin(async {
+            let anchor = self.settings.lock().anchors.as_ref()?.owners.first()?.clone();
+            self.state.load().resolver.clear_lookup_cache(anchor.clone(), RecordType::DNSKEY);
+            match self.query(anchor, RecordType::DNSKEY).await {
+                Ok(keys) => {
+                    Some(ValidatedLookup::of(keys, RecordType::DNSKEY).security == Security::Secure)
+                }
+                Err(NetError::Timeout) => None,
+                Err(_) => Some(false),
+            }
+        })
+    }
+
     fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, DnssecError>> {
         self.mx_with_proof(domain).boxed()
     }

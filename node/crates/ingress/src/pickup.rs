@@ -49,7 +49,6 @@ use crate::admission::bytes::Class;
 use crate::context::{IdSource, IngressContext, NotAdmitted, Phase};
 use crate::filter::Chain;
 use crate::mail_merge::{BatchError, Progress};
-use crate::qualify::default_domain;
 use crate::submission::sharing::Submitter;
 use crate::submission::{Reception, SubmitChannel};
 use crate::tenants::refusal::is_throttled;
@@ -425,7 +424,7 @@ impl Importer {
         let content = disk::read(&self.path(file), file.stamp, max_bytes)?;
         let reading = PickupParser {
             settings: Arc::clone(&self.source),
-            host_name: default_domain(&self.config).to_owned(),
+            host_name: self.config.origin_domain().to_owned(),
             remove_dot: self.pickup.remove_dot,
             max_bytes,
             now: monotonic(),

@@ -24,7 +24,6 @@ use convoy_state::model::{Composed, Submission};
 use crate::context::IngressContext;
 use crate::pickup::lines::{push_lines, split_line, with_lf_for_cr};
 use crate::pickup::{bsmtp, envelope_lines, pickup_source_settings};
-use crate::qualify::default_domain;
 use crate::submission::sharing::Submitter;
 use crate::submission::{ConnectionInfo, Reception, RequestOptions, SubmitChannel};
 use crate::vmta;
@@ -60,7 +59,7 @@ pub(crate) fn as_received(
 ) -> Result<(Incoming, ConnectionInfo, Option<&'static str>), String> {
     let (channel, client, settings) = source(config, &request.source)?;
     let file = MessageFile::read(&request.message)?;
-    let (sender, sender_field) = file.sender(&request.sender, default_domain(config))?;
+    let (sender, sender_field) = file.sender(&request.sender, config.origin_domain())?;
     let address = (channel != SubmitChannel::Pickup).then_some(client);
     let transactional =
         request.transactional || config.is_transactional_source(&settings, address, None);

@@ -18,8 +18,3 @@ pub(crate) fn qualify_address(config: &Config, settings: &SourceSettings, addres
 pub(crate) fn with_domain(address: &Address, domain: &str) -> Option<Address> {
     Address::parse(&format!("{}@{domain}", address.local())).ok()
 }
-
-/// The domain of an envelope address that has none.
-pub(crate) fn default_domain(config: &Config) -> &str {
-    config.origin_domain.as_deref().unwrap_or(&config.server.host_name)
-}

@@ -173,6 +173,7 @@ impl Reception<'_> {
             annotation.copy = self.resolve_postmaster(&copy.address).to_string();
         }
         let mut envelope = self.envelope(&incoming, wishes, &reports);
+        section = self.without_unprocessed(section, settings, &envelope);
         let submitted = incoming.choices.sender.as_ref().unwrap_or(&incoming.mail.path);
         if *submitted != envelope.sender {
             annotation.submitted_sender = submitted.to_string();
@@ -681,7 +682,7 @@ impl Reception<'_> {
     /// `origin-domain` completes.
     fn with_corrected_header(&self, incoming: &Incoming) -> Option<BytesMut> {
         let repaired = with_repaired_header(&incoming.body);
-        let domain = self.config.origin_domain.as_deref().filter(|_| self.is_trusted(incoming));
+        let domain = self.is_trusted(incoming).then(|| self.config.origin_domain());
         let completed = domain.and_then(|domain| {
             let body: &[u8] = repaired.as_ref().unwrap_or(&incoming.body);
             let (headroom, message) = body.split_at(HEADROOM_BYTES);

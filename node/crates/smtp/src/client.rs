@@ -326,6 +326,8 @@ impl Client {
                 self.deadline = None;
                 self.accepted_by_bdat += u64::from(active.is_by_bdat() && answer.is_positive());
                 self.events.push_back(Event::Done(active.on_final_reply(&answer)));
+                // Some servers keep a refused transaction open, contrary to RFC 5321 4.1.1.4.
+                self.needs_reset = !answer.is_positive();
                 match next {
                     None => self.ready(),
                     Some(next) => self.switch_to_pipelined(now, next),
@@ -416,8 +418,8 @@ impl Client {
                 self.state = State::Envelope(active);
                 self.command(now, ".");
             }
-            Next::Done { needs_reset } => {
-                self.needs_reset = needs_reset;
+            Next::Done => {
+                self.needs_reset = true;
                 self.events.push_back(Event::Done(active.into_results()));
                 self.ready();
             }
@@ -569,7 +571,8 @@ impl Client {
     }
 
     /// Makes the pipelined transaction the current one, once the previous message has its reply.
-    fn switch_to_pipelined(&mut self, now: Instant, next: Box<ActiveTransaction>) {
+    fn switch_to_pipelined(&mut self, now: Instant, mut next: Box<ActiveTransaction>) {
+        next.lacks_reset = std::mem::take(&mut self.needs_reset);
         self.events.push_back(Event::Next);
         self.state = State::Envelope(next);
         self.reset_deadline(now);

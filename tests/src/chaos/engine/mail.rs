@@ -32,9 +32,8 @@ pub(super) const BULK_QUEUES: &str = "bulk.example/*";
 pub(super) const EVENT_STREAM: &str =
     "<acct-file events>\n event-stream yes\n records d, b\n</acct-file>\n";
 const TENANT: &str = "load";
-/// What `mtad init` turns on for the delivery of mail, without the settings of real providers.
-pub(super) const FEATURES_OF_INIT: &str = "suppress-hard-bounces yes\nhold-refusal-waves yes\n\
-    retry-from-other-node yes\n<domain *>\n bounce-upon-5xx-greeting no\n</domain>\n";
+/// What `mtad init` adds to the defaults for the delivery of mail.
+pub(super) const FEATURES_OF_INIT: &str = "suppress-hard-bounces yes\n";
 /// Shorter than the errors of the wrong clocks, so that these would let the entries expire.
 const SUPPRESSION_TIME: Duration = Duration::from_secs(2 * 86_400);
 /// How long the nodes may take to agree on the last rows and events.

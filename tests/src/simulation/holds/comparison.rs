@@ -31,9 +31,17 @@ pub(super) fn fates(
     log: &Log,
     seen: &Observations,
 ) -> Vec<Fate> {
+    // Mail that arrives at once cannot have waited for a refused connection.
+    let has_met_greeting = |it: &Mail| {
+        let (accepted, arrival) = (seen.accepted[it.number], log.arrivals.get(&it.number));
+        let refused = log.refused_greetings.get(&it.receiver).filter(|_| it.is_in_group);
+        refused.is_some_and(|since| {
+            arrival.is_none_or(|at| *at > accepted.max(*since) + ALLOWED_DELAY)
+        })
+    };
     let fate = |it: &Mail| match log.arrivals.get(&it.number) {
         _ if it.is_refused || log.refusals.contains_key(&it.number) => Fate::Failed,
-        _ if is_second(incident, it) => Fate::Failed,
+        _ if is_second(incident, it) || has_met_greeting(it) => Fate::Failed,
         Some(at) => Fate::Arrived(*at - seen.accepted[it.number]),
         None => Fate::Waits,
     };
@@ -65,13 +73,16 @@ pub(super) fn check(
 ) -> Vec<String> {
     let of_receiver =
         |it: u8| [format!("at{it}.example"), format!("host{it}."), address(it).to_string()];
-    let own = match incident.group {
+    let mut own = match incident.group {
         Group::Server => of_receiver(SERVER).to_vec(),
         Group::Domain => of_receiver(SHARED).to_vec(),
         Group::Route => of_receiver(RELAY).to_vec(),
         Group::Sender => vec![SENDERS[0].to_owned(), "MailFailing".to_owned()],
         _ => origins.to_vec(),
     };
+    if incident.reply.is_verdict(incident.stage) {
+        own.push("MailFailing".to_owned());
+    }
     let mut faults = vec![(false, incident.reply, incident.stage, own)];
     faults
         .extend(comparison.second.map(|it| (true, it, Stage::Rcpt, of_receiver(SECOND).to_vec())));

@@ -9,21 +9,17 @@ mod call;
 mod certificates;
 mod clock;
 mod configuration;
-mod delays;
 mod domains;
 mod findings;
 mod host_names;
 mod machine;
 mod outbound;
 mod redundancy;
-mod reply_patterns;
 mod settings;
 mod setup;
 mod spf;
-mod tenants;
 mod waves;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
@@ -95,15 +91,7 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
     let in_use = ports.certificates.certificates();
     found.extend(certificates::judge(config, &in_use, Timestamp::now()));
     found.extend(settings::judge(config));
-    // These resolve the settings of every virtual MTA.
-    let all = Arc::clone(config);
-    let judge = move || [reply_patterns::judge(&all), delays::judge(&all)].concat();
-    found.extend(tokio::task::spawn_blocking(judge).await.unwrap_or_default());
-    let directory = ports.meta.cluster().borrow().directory.clone();
-    found.extend(tenants::judge(config, &directory));
     found.extend(waves::judge(config));
-    found
-        .extend(reply_patterns::judge_cluster(config, ports.meta.cluster().borrow().members.len()));
     let acme = ports.certificates.acme();
     found.extend(acme.iter().flat_map(|acme| judge_acme(acme, Timestamp::now())));
     found.extend(other_dkim_records(call, &dkim));

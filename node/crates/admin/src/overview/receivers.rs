@@ -210,7 +210,7 @@ fn wave(wave: &Wave, providers: &[ProviderOverview], harmed: Option<&u64>) -> He
     let scope = wave.scope.clone().unwrap_or_default();
     let provider = providers.iter().find(|one| one.name == scope.provider);
     let (subject, statement) = match wave.origin() {
-        Some(WaveScope { source, .. }) => (source.clone(), "avoids the path"),
+        Some(WaveScope { source, .. }) => (source.clone(), "reports failing mail"),
         None => (scope.to_string(), "holds mail"),
     };
     let statement = format!("refusal wave {} {statement} to {scope}", wave.id);

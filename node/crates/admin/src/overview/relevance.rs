@@ -106,7 +106,7 @@ mod tests {
             ("stranded", "192.0.2.2", ""),
         ] {
             let sources = vec![
-                SourceOutcomes { delivered: 1, ..Default::default() },
+                SourceOutcomes { delivered: 3, ..Default::default() },
                 SourceOutcomes { address: address.into(), deferred: 3, ..Default::default() },
             ];
             let (queue, conditions) = (format!("a.test/{vmta}"), vec![Trouble::Unreachable.into()]);

@@ -64,7 +64,10 @@ pub(super) fn is_refused(
         && source.delivered == 0
         && !source.is_disabled
         && !conditions.contains(&Trouble::Wave)
-        && provider.sources.iter().any(|other| other.delivered > failures(other))
+        && provider
+            .sources
+            .iter()
+            .any(|other| other.delivered > failures(other).max(MIN_SOURCE_FAILURES - 1))
 }
 
 /// The [`high_shares`] of a provider's results. While mail is delivered, inconclusive attempts are

@@ -93,7 +93,9 @@ fn check_enabled(ports: &Ports, scope: Scope) -> Result<Duration, Status> {
         return Err(refused("all nodes share the waves of refusals: leave out --local"));
     }
     ports.runtime.config().refusal_waves().ok_or_else(|| {
-        Status::failed_precondition("waves of refusals are off: set `hold-failing-mail yes`")
+        Status::failed_precondition(
+            "only nodes and floating addresses are held without `hold-failing-mail yes`",
+        )
     })
 }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 use convoy_message::address::Address;
 use convoy_message::signal::Harm;
 
-use super::{Checked, Diagnostic, Diagnostics, Scope, Setting, View, merged, sections, view};
+use super::{
+    Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, View, merged, sections, view,
+};
 use crate::model::circuit_breakers::{CircuitBreaker, Share, SubjectKind};
 
 /// Every result is counted once for each rule, and each rule has its own counters.
@@ -20,7 +22,11 @@ const LIMITS: [(&str, Harm); 3] = [
 ];
 const DEFERRALS: &str = "max-deferral-rate";
 
-/// The rules that have a limit, in file order.
+/// The name of the built-in rule, which pauses a tenant that mails a list of dead addresses.
+const BUILT_IN: &str = "dead-addresses";
+
+/// The rules that have a limit, in file order. The built-in one follows, unless a section has its
+/// name or its job.
 pub(super) fn rules(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<CircuitBreaker> {
     let all = merged(root, Scope::CircuitBreaker);
     if let Some((section, _)) = all.get(MAX_RULES) {
@@ -37,6 +43,20 @@ pub(super) fn rules(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<Circui
         }
         check(section, &own, diagnostics);
         rules.push(rule(section.name.clone(), &own, diagnostics));
+    }
+    let replaces = |rule: &CircuitBreaker| {
+        let counts_bounces = rule.limits.iter().any(|(harm, _)| *harm == Harm::HardBounce);
+        rule.name == BUILT_IN || rule.subject == SubjectKind::Tenant && counts_bounces
+    };
+    if !rules.iter().any(replaces) {
+        let defaults = Settings::default();
+        let own = view(Scope::CircuitBreaker, &defaults);
+        rules.push(CircuitBreaker {
+            subject: SubjectKind::Tenant,
+            limits: vec![(Harm::HardBounce, Share::of(10, 100))],
+            min_recipients: 500,
+            ..rule(BUILT_IN.to_owned(), &own, diagnostics)
+        });
     }
     rules.retain(|rule| !rule.limits.is_empty() || rule.max_deferrals.is_some());
     rules
@@ -82,7 +102,7 @@ fn check(section: &Checked, own: &View<'_>, diagnostics: &mut Diagnostics) {
         diagnostics.push(Diagnostic::error(&section.argument, message));
     }
     let mut limits = LIMITS.into_iter().map(|(directive, _)| directive).chain([DEFERRALS]);
-    if limits.all(|directive| own.last(directive).is_none()) {
+    if section.name != BUILT_IN && limits.all(|directive| own.last(directive).is_none()) {
         let message = format!("<circuit-breaker {}> has no effect without a limit", section.name);
         let help =
             "add max-hard-bounce-rate, max-block-rate, max-complaint-rate or max-deferral-rate";
@@ -132,7 +152,11 @@ mod tests {
             exempt_jobs: exempt_jobs.map(|(job, tenant)| (job.into(), tenant.into())).into(),
             exempt_tenants: Vec::new(),
         };
-        assert_eq!(Config::from_text(&text).unwrap().circuit_breakers, [expected]);
+        let rules = |text: &str| Config::from_text(text).unwrap().circuit_breakers;
+        assert_eq!(rules(&(text + &section(BUILT_IN, ""))), [expected]);
+        assert_eq!(rules("")[0].limits, [(Harm::HardBounce, "10%".parse().unwrap())]);
+        let own = rules(&section("own", "applies-to tenant\nmax-hard-bounce-rate 30%"));
+        assert_eq!(Vec::from_iter(own.iter().map(|it| &*it.name)), ["own"]);
     }
 
     #[test]

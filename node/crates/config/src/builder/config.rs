@@ -9,14 +9,16 @@ use convoy_message::RecordType;
 use super::{
     acct_file, acme, address_set, api, blocklists, circuit_breakers, cluster_timing, cold_vmta,
     content_filter, dns, domain_keys, dummy_smtp, egress, esp, floating, history, host_limits,
-    included_headers, learning, listener, notify, pattern_list, processors, refusal_waves, replies,
-    rewriting, rollups, sections, server, source, user, view, virtual_mta, web, webhook,
+    included_headers, learning, listener, notify, pattern_list, processors, providers,
+    refusal_waves, replies, rewriting, rollups, sections, server, source, user, view, virtual_mta,
+    web, webhook,
 };
 use crate::checker::{Checked, Setting};
 use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::model::bounce_categories::BounceCategories;
 use crate::model::logins::PasswordForms;
 use crate::model::processors::ProcessorKind;
+use crate::model::rollups::Rollups;
 use crate::model::sealing::Sealing;
 use crate::position::Text;
 use crate::resolve::domain_precedence::DomainTable;
@@ -52,21 +54,21 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
     let files: Vec<_> = acct_files.iter().chain(&event_stream).collect();
     let mut rules = rules(root, &global, &macros, &server.local_names, &users, &files, diagnostics);
     processors::allow_processor_recipients(&processors, &mut rules.relay);
-    let sealing_key_file = view(Scope::Global, &global).path("sealing-key-file");
-    let worker_threads = view(Scope::Global, &global).number("worker-threads");
+    let own = view(Scope::Global, &global);
+    let built_in_rollups = providers::of(&global).map_or(&[][..], |it| &it.1);
     let mut config = Config {
         listeners,
         api: api::api(root, &global, diagnostics),
         acme: acme::acme(&global, diagnostics),
         cluster_timing: cluster_timing::cluster_timing(&global, diagnostics),
-        retries_from_other_node: view(Scope::Global, &global).flag("retry-from-other-node"),
-        origin_domain: view(Scope::Global, &global).text("origin-domain"),
-        worker_threads: std::num::NonZero::new(worker_threads as usize),
+        retries_from_other_node: own.flag("retry-from-other-node"),
+        origin_domain: own.text("origin-domain"),
+        worker_threads: std::num::NonZero::new(own.number("worker-threads") as usize),
         floating: Arc::new(floating::floating(&global, &server, diagnostics)),
         source_blocklists: blocklists::source_blocklists(&global, diagnostics),
         notify: notify::targets(&global, diagnostics),
         learning: learning::learning(&global, diagnostics),
-        holds_failing_mail: view(Scope::Global, &global).flag("hold-failing-mail"),
+        holds_failing_mail: refusal_waves::holds_all(&global),
         refusal_waves: refusal_waves::max_duration(&global, diagnostics),
         esp: esp::esp(root, &global, diagnostics),
         circuit_breakers: circuit_breakers::rules(root, diagnostics),
@@ -79,7 +81,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         content_filters: content_filter::content_filters(root, diagnostics),
         pattern_lists: pattern_list::pattern_lists(root, diagnostics),
         precached: dns::precached(root, diagnostics),
-        rollups: rollups::rollups(root, &macros, diagnostics),
+        rollups: Rollups::new(&rollups::lines(root, &macros, diagnostics), built_in_rollups),
         host_limits: host_limits::host_limits(&global, &macros, diagnostics),
         history: history::history(&global, acct_files.iter().chain(&event_stream), diagnostics),
         report_days: history::report_days(&global, diagnostics),
@@ -88,7 +90,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         processors,
         domain_keys: domain_keys::domain_keys(root, &global, &macros, diagnostics),
         signing_keys: HashMap::new(),
-        sealing: Sealing { file: sealing_key_file, ..Sealing::default() },
+        sealing: Sealing { file: own.path("sealing-key-file"), ..Sealing::default() },
         webhooks: webhook::settings(&global, diagnostics),
         file_positions: file_positions(root),
         cipher_positions: cipher_positions(root),
@@ -117,11 +119,13 @@ fn rules(
 ) -> Rules {
     let relay =
         address_set(global.all("relay-domain"), global.all("relay-address"), macros, diagnostics);
-    let domains = levels(root, macros, local_names, diagnostics);
+    let mut domains = levels(root, macros, local_names, diagnostics);
+    domains.built_in = providers::of(global).map(|it| Arc::clone(&it.0));
     Rules {
         password_forms: PasswordForms::of(users.values()),
         has_redirections: domains.has("queue-to"),
         queue_targets: domains.queue_targets(),
+        filtered_domains: files.iter().flat_map(|file| filtered_domains(file)).collect(),
         known_rollups: Arc::default(),
         processed_bounces: processors::processed_queue_settings(&domains, ProcessorKind::Bounces),
         processed_complaints: processors::processed_queue_settings(
@@ -271,6 +275,12 @@ fn headers<'a>(files: impl Iterator<Item = &'a AcctFile>) -> HashMap<RecordType,
         }
     }
     headers
+}
+
+/// The domain parts of a file's `queue-filter` patterns, other than `*`.
+fn filtered_domains(file: &AcctFile) -> impl Iterator<Item = String> {
+    let domains = file.queue_filter.iter().filter_map(|it| it.pattern.split('/').next());
+    domains.filter(|domain| *domain != "*").map(str::to_lowercase)
 }
 
 fn names_alignment(file: &AcctFile) -> bool {

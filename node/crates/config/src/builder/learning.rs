@@ -16,6 +16,11 @@ pub(super) fn learning(global: &Settings, diagnostics: &mut Diagnostics) -> Lear
         complaints: own.flag("suppress-complaints"),
         one_click: own.flag("one-click-unsubscribe"),
     };
+    let of_tenants = LearningOptions {
+        hard_bounces: own.written_flag("suppress-hard-bounces").unwrap_or(true),
+        complaints: own.written_flag("suppress-complaints").unwrap_or(true),
+        ..defaults
+    };
     let url = own.last("unsubscribe-url");
     if let Some(setting) = own.last("one-click-unsubscribe")
         && defaults.one_click
@@ -28,7 +33,7 @@ pub(super) fn learning(global: &Settings, diagnostics: &mut Diagnostics) -> Lear
         let prefix = link_prefix(setting.text(0)?);
         diagnostics.keep(prefix.map_err(|why| Diagnostic::error(&setting.keyword, why)))
     });
-    Learning { defaults, link_prefix }
+    Learning { defaults, of_tenants, link_prefix }
 }
 
 fn link_prefix(text: &str) -> Result<String, String> {

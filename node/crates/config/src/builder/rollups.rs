@@ -1,13 +1,17 @@
 //! Builds the MX rollup rules from `<mx-rollup-list>` sections.
 
 use super::{Checked, Diagnostic, Diagnostics, Macros, Scope, Setting, sections};
-use crate::model::rollups::{ENDING, RollupRule, Rollups, is_rollup};
+use crate::model::rollups::{ENDING, RollupRule, is_rollup};
 
-/// Merges all `<mx-rollup-list>` sections into one set of rules.
-pub(super) fn rollups(root: &Checked, macros: &Macros, diagnostics: &mut Diagnostics) -> Rollups {
+/// The lines of all `<mx-rollup-list>` sections.
+pub(super) fn lines(
+    root: &Checked,
+    macros: &Macros,
+    diagnostics: &mut Diagnostics,
+) -> Vec<RollupRule> {
     let settings = sections(root, Scope::MxRollupList).flat_map(|section| &section.settings);
     let lines = settings.filter(|setting| setting.row.name == "mx");
-    Rollups::new(lines.filter_map(|setting| diagnostics.keep(line(setting, macros))))
+    lines.filter_map(|setting| diagnostics.keep(line(setting, macros))).collect()
 }
 
 fn line(setting: &Setting, macros: &Macros) -> Result<RollupRule, Diagnostic> {

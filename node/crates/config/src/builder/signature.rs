@@ -17,6 +17,7 @@ pub(super) fn signature(view: &View<'_>, prefix: &str) -> SignatureSettings {
     let identity = |rest| view.text(&name(rest)).and_then(|text| identity(&text).ok());
     SignatureSettings {
         sign: match view.text(&name("sign")).as_deref() {
+            Some("yes") if view.written(&name("sign")).is_none() => Sign::IfKeyMatches,
             Some("yes" | "true") => Sign::Always,
             Some("if-x-dkim-options-present") => Sign::WhenAsked,
             Some(_) | None => Sign::Never,

@@ -18,8 +18,16 @@ pub(super) fn source_groups(root: &Checked) -> HashMap<String, SourceGroup> {
     merged(root, Scope::SourceGroup).into_iter().map(group).collect()
 }
 
-/// Resolves all ingress settings of one client from its layers of `<source>` sections.
-pub(crate) fn source_settings(name: String, view: &View<'_>) -> SourceSettings {
+/// The default of `max-message-size` for an untrusted client.
+const UNTRUSTED_SIZE_BYTES: u64 = 50 << 20;
+
+/// Resolves all ingress settings of one client from its layers of `<source>` sections. A client
+/// `is_known` if it has logged in or has no need to, as a pickup file.
+pub(crate) fn source_settings(name: String, view: &View<'_>, is_known: bool) -> SourceSettings {
+    let is_trusted = is_known || view.flag("always-allow-relaying") || view.flag("require-auth");
+    let if_trusted = |name| view.written_flag(name).unwrap_or(is_trusted);
+    let has_size = is_trusted || view.written("max-message-size").is_some();
+    let size = view.size_bytes("max-message-size");
     SourceSettings {
         name,
         always_allow_relaying: view.flag("always-allow-relaying"),
@@ -48,7 +56,7 @@ pub(crate) fn source_settings(name: String, view: &View<'_>) -> SourceSettings {
         default_tenant: view.text("default-tenant").map(|name| name.to_ascii_lowercase()),
         content_filters: view.list("content-filters"),
         process_x_envid: view.flag("process-x-envid"),
-        process_x_schedule: view.flag("process-x-schedule"),
+        process_x_schedule: if_trusted("process-x-schedule"),
         retain_x_schedule: view.flag("retain-x-schedule"),
         process_x_dkim_options: view.flag("process-x-dkim-options"),
         retain_x_dkim_options: view.flag("retain-x-dkim-options"),
@@ -58,13 +66,13 @@ pub(crate) fn source_settings(name: String, view: &View<'_>) -> SourceSettings {
         hide_message_source: view.flag("hide-message-source"),
         remove_headers: removed(view),
         rewrite_list: view.text("rewrite-list"),
-        add_date_header: add_date(view),
+        add_date_header: add_date(view, if_trusted("add-date-header")),
         dates_when_sent: view.text("date-header-time").as_deref() == Some("delivery"),
-        add_message_id_header: view.flag("add-message-id-header"),
+        add_message_id_header: if_trusted("add-message-id-header"),
         names_vmta: view.flag("add-x-virtual-mta-header"),
         verp_default: view.flag("verp-default"),
         bcc: view.text("bcc"),
-        max_message_size_bytes: view.size_bytes("max-message-size"),
+        max_message_size_bytes: size.or((!has_size).then_some(UNTRUSTED_SIZE_BYTES)),
         max_message_hops: view.number("max-message-hops"),
         max_rcpt_per_message: view.limit("max-rcpt-per-message"),
         too_many_rcpts_fails_message: view.flag("too-many-rcpts-fails-message"),
@@ -93,10 +101,10 @@ fn removed(view: &View<'_>) -> Vec<String> {
     names
 }
 
-fn add_date(view: &View<'_>) -> AddDate {
+fn add_date(view: &View<'_>, adds: bool) -> AddDate {
     match view.text("add-date-header").as_deref() {
-        Some("yes" | "true") => AddDate::Yes,
         Some("override") => AddDate::Override,
+        _ if adds => AddDate::Yes,
         Some(_) | None => AddDate::No,
     }
 }

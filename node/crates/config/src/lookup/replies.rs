@@ -11,7 +11,7 @@ use crate::model::reply_table::entry::Entry;
 use crate::model::reply_table::{
     Cause, Echoes, Explanation, Reading, Scope, Throttle, reading_of, reply_in,
 };
-use crate::model::smtp_patterns::{Match, ModeAction, QueueAction};
+use crate::model::smtp_patterns::{Match, ModeAction, ReplyPatterns};
 use crate::settings::Config;
 
 impl Reading {
@@ -67,8 +67,9 @@ impl Reading {
             Some(Throttle::Rate(None | Some(Scope::SourceAddress)) | Throttle::Connections)
         );
         let is_narrow = self.is_narrow() || throttle == Some(Throttle::MessagesPerConnection);
-        (slows_address && settings.backoff.reroute_to.is_none())
-            || (is_narrow && line.yields_to_narrow_shaping)
+        settings.shaping_replaces_backoff
+            && (slows_address && settings.backoff.reroute_to.is_none()
+                || is_narrow && line.yields_to_narrow_shaping)
     }
 }
 
@@ -103,25 +104,10 @@ impl Config {
         }
     }
 
-    /// Whether a 5xx reply that the table calls temporary defers mail in a queue with these
-    /// settings. Otherwise the queue does nothing about its cause, and the reply code decides.
+    /// The actions for a reply that no line of its queue matches, unless `provider-rules` is off.
     #[must_use]
-    pub fn defers_temporary_refusals(&self, settings: &DomainSettings) -> bool {
-        settings.adaptive_shaping.is_some()
-            || self.patterns_of(settings).is_some_and(|list| list.uses_causes())
-    }
-
-    /// Whether such a queue also keeps its mail when a receiver blocks the source address, in the
-    /// greeting or later.
-    #[must_use]
-    pub fn defers_limits_and_blocks(&self, settings: &DomainSettings) -> bool {
-        let (cause, scope) = (Cause::Blocked, Some(Scope::SourceAddress));
-        let block = Reading { cause, scope, is_temporary: false };
-        let line = self.patterns_of(settings).and_then(|list| list.find_for("550", block));
-        let course = line.and_then(|line| line.rule.actions.course);
-        self.defers_temporary_refusals(settings)
-            && course == Some(QueueAction::SkipMx)
-            && !settings.bounce_upon_5xx_greeting
+    pub fn built_in_patterns(&self) -> Option<&ReplyPatterns> {
+        Some(&self.rules.domains.built_in.as_ref()?.patterns)
     }
 }
 

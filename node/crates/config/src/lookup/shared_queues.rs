@@ -3,15 +3,20 @@
 //! A queue has one set of settings. A domain whose own `<domain>` lines differ from those of the
 //! shared queue therefore keeps a queue of its own. That queue inherits all other settings from the
 //! shared queue, and counts against its limits.
+//!
+//! A built-in rollup must not change what a line means. A domain therefore also keeps its queue, and
+//! shares no limit, if `<domain *>` gives each domain a limit or `queue-filter` names the domain.
 
 use std::sync::Arc;
 
 use convoy_base::id::QueueName;
 
 use crate::builder::domain::domain_settings;
+use crate::checker;
+use crate::model::pseudo_queues::sends_nothing;
 use crate::model::rollups::{Rollup, is_rollup};
 use crate::resolve::layers::View;
-use crate::schema::directive::Support;
+use crate::schema::directive::{Scope, Support};
 use crate::settings::{Config, DeliveryType, DomainSettings};
 use crate::syntax::idn;
 use crate::syntax::network::literal_address;
@@ -22,6 +27,20 @@ const NOT_OF_QUEUE: [&str; 4] =
 /// The directives that have no effect without `use-starttls`.
 const NEED_TLS: [&str; 5] =
     ["require-starttls", "use-dane", "use-mta-sts", "smtp-client-certificate", "smtp-tls-ca-file"];
+/// The limits and quotas of which each queue has its own.
+const LIMITS: [&str; 11] = [
+    "max-smtp-out",
+    "max-smtp-out-per-source-ip",
+    "max-msg-rate",
+    "max-connect-rate",
+    "max-data-volume-rate",
+    "max-cold-virtual-mta-msg",
+    "smtp-out-rampup-interval",
+    "source-ip-max-smtp-out",
+    "source-ip-max-msg-rate",
+    "source-ip-max-connect-rate",
+    "source-ip-max-data-volume-rate",
+];
 /// The maximum number of domains whose rollup is remembered.
 const MAX_KNOWN_ROLLUPS: usize = 100_000;
 
@@ -71,7 +90,7 @@ impl Config {
     /// Whether the queue belongs to a rollup if the hosts of its [`Self::mx_domain`] match one.
     #[must_use]
     pub fn may_roll_up(&self, domain: &str, vmta: &str) -> bool {
-        if self.rollups.is_empty() {
+        if self.rollups.is_empty() || sends_nothing(domain) {
             return false;
         }
         let target = self.inherited_target(domain, vmta);
@@ -87,6 +106,13 @@ impl Config {
             && settings.delivery_type == DeliveryType::Smtp
     }
 
+    /// Whether the configuration defines a rollup, or has a section for one. Otherwise no written
+    /// limit or quota depends on the rollup of a domain.
+    #[must_use]
+    pub fn names_rollups(&self) -> bool {
+        self.rollups.has_written() || self.rules.domains.names_rollup
+    }
+
     /// Takes the rollup that an MX lookup has found for a queue that [`Self::may_roll_up`], and
     /// returns it if the mail must move there. Otherwise [`Self::queue`] inherits from it.
     pub fn roll_up<'r>(
@@ -95,7 +121,8 @@ impl Config {
         vmta: &str,
         found: Option<&'r Rollup>,
     ) -> Option<&'r Rollup> {
-        if !self.has_own_settings(domain, vmta) && !self.is_queue_target(domain) {
+        let stays = found.is_some_and(|rollup| self.stays_out_of(&rollup.name, domain, vmta));
+        if !stays && !self.has_own_settings(domain, vmta) && !self.is_queue_target(domain) {
             return found;
         }
         let subject = self.mx_domain(domain, vmta);
@@ -110,7 +137,7 @@ impl Config {
         known.insert(subject, rollup.name.clone());
         drop(known);
         found.filter(|_| {
-            agree(&self.view(domain, vmta), &self.rules.domains.view(&rollup.name, vmta))
+            !stays && agree(&self.view(domain, vmta), &self.rules.domains.view(&rollup.name, vmta))
         })
     }
 
@@ -118,6 +145,7 @@ impl Config {
     #[must_use]
     pub fn shared_queues(&self, queue: &QueueName) -> Vec<QueueName> {
         let domains = self.shared_domains(&queue.domain, &queue.vmta).into_iter();
+        let domains = domains.filter(|it| !self.stays_out_of(it, &queue.domain, &queue.vmta));
         domains.map(|domain| QueueName { domain, vmta: queue.vmta.clone() }).collect()
     }
 
@@ -130,8 +158,10 @@ impl Config {
         let target = self.inherited_target(domain, vmta);
         let rollup =
             self.rules.known_rollups.lock().get(target.as_deref().unwrap_or(domain)).cloned();
-        let applies =
-            |_: &String| self.has_own_settings(domain, vmta) && self.may_roll_up(domain, vmta);
+        let applies = |rollup: &String| {
+            (self.has_own_settings(domain, vmta) || self.stays_out_of(rollup, domain, vmta))
+                && self.may_roll_up(domain, vmta)
+        };
         target.into_iter().chain(rollup.filter(applies)).collect()
     }
 
@@ -161,6 +191,26 @@ impl Config {
         shared.split_first().is_some_and(|(next, rest)| {
             !agree(&self.view_over(domain, shared, vmta), &self.view_over(next, rest, vmta))
         })
+    }
+
+    /// Whether a built-in rollup, of which the configuration says nothing, would change what a line
+    /// means for a domain.
+    fn stays_out_of(&self, rollup: &str, domain: &str, vmta: &str) -> bool {
+        if !self.rollups.named(rollup).is_some_and(|it| it.is_built_in) {
+            return false;
+        }
+        let view = self.rules.domains.view(rollup, vmta);
+        let is_changed = |name: &str| {
+            let is_default = view.value(name) == checker::default(Scope::Domain, name).first();
+            view.written(name).is_some() && !is_default
+        };
+        // This includes a few domains that the pattern does not match.
+        let is_filtered = |pattern: &String| {
+            pattern.split(['*', '[', ']']).all(|part| domain.contains(part.trim_matches('.')))
+        };
+        view.specific().next().is_none()
+            && (LIMITS.into_iter().any(is_changed)
+                || self.rules.filtered_domains.iter().any(is_filtered))
     }
 
     fn has_own_settings(&self, domain: &str, vmta: &str) -> bool {

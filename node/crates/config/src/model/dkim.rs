@@ -43,6 +43,8 @@ pub enum Sign {
     Always,
     /// `if-x-dkim-options-present`.
     WhenAsked,
+    /// The directive is not set, so the lack of a key is no fault.
+    IfKeyMatches,
 }
 
 /// `dkim-identity`: on whose behalf mail is signed.

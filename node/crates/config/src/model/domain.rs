@@ -48,6 +48,8 @@ pub struct DomainSettings {
     pub use_starttls: bool,
     pub require_starttls: bool,
     pub use_dane: bool,
+    /// Whether DANE is used even if the name servers return no signatures.
+    pub requires_dnssec: bool,
     pub use_mta_sts: bool,
     pub tls_fallback: TlsFallback,
     pub tls: ClientTls,
@@ -87,14 +89,16 @@ pub struct DomainSettings {
     pub smtp_out_rampup_interval: Duration,
     /// `adaptive-interval`, if `adaptive-shaping` is on.
     pub adaptive_shaping: Option<Duration>,
+    /// Whether `adaptive-shaping yes` is written. The default yields to `mode=backoff`.
+    pub shaping_replaces_backoff: bool,
     /// The maximum number of hosts to try in one attempt. `None` means unlimited.
     pub mx_connection_attempts: Option<u32>,
     /// The retry intervals. There is at least one, and the last one repeats.
     pub retry_after: Vec<Duration>,
     pub retry_recipients_after: Duration,
-    /// Empty if it is not set.
+    /// Empty if only `retry_after` applies.
     pub retry_after_greylisting: Vec<Duration>,
-    /// Empty if it is not set.
+    /// Empty if only `retry_after` applies.
     pub retry_after_throttling: Vec<Duration>,
     pub retry_after_dns_error: Duration,
     pub retry_upon_new_mail: bool,
@@ -104,7 +108,8 @@ pub struct DomainSettings {
     pub bounce_upon_transfer_failure: bool,
     pub bounce_upon_pix_transfer_failure: bool,
     pub smtp_421_means_mx_unavailable: bool,
-    pub smtp_553_means_invalid_mailbox: bool,
+    /// If it is not set, the reply's text decides.
+    pub smtp_553_means_invalid_mailbox: Option<bool>,
     pub assume_delivery_upon_data_termination_timeout: bool,
     pub connect_timeout: Duration,
     pub smtp_greeting_timeout: Duration,
@@ -117,7 +122,8 @@ pub struct DomainSettings {
     pub share_connections: bool,
     pub domain_affinity: bool,
     pub ignore_8bitmime: bool,
-    pub convert_to_7bit: bool,
+    /// If it is not set, a message is converted unless it has a signature.
+    pub convert_to_7bit: Option<bool>,
     pub ignore_chunking: bool,
     pub ignore_pipelining: bool,
     /// Whether a session may begin the next message before the reply to the last one.

@@ -73,7 +73,9 @@ mod tests {
     #[test]
     fn the_key_of_the_operators_signature_counts_as_used() {
         let is_unused = |text: &str| {
-            let text = format!("domain-key s1,esp.example,/k\n{text}");
+            let text = format!(
+                "domain-key s1,esp.example,/k\n<domain *>\ndkim-sign no\n</domain>\n{text}"
+            );
             let files = crate::source::MemoryFiles::default().with("config", text);
             let diagnostics = crate::load(std::path::Path::new("config"), &files).diagnostics;
             diagnostics.iter().any(|one| one.message.contains("no mail is signed with this key"))

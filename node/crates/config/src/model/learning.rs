@@ -12,10 +12,20 @@ pub const UNSUBSCRIBE_PATH: &str = "/unsubscribe/";
 /// The top-level directives for learning and one-click unsubscribe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Learning {
-    /// The options for mail whose tenant does not override them.
+    /// The options for mail without a tenant.
     pub defaults: LearningOptions,
+    /// The options for mail whose tenant does not override them.
+    pub of_tenants: LearningOptions,
     /// An unsubscribe link up to its token; `None` without `unsubscribe-url`.
     pub link_prefix: Option<String>,
+}
+
+impl Learning {
+    /// The configured options for a tenant's mail, or for mail without one if the name is empty.
+    #[must_use]
+    pub const fn options(&self, tenant: &str) -> LearningOptions {
+        if tenant.is_empty() { self.defaults } else { self.of_tenants }
+    }
 }
 
 /// Whether `status;type;reply` is a hard bounce that is about the recipient's domain.
@@ -63,7 +73,12 @@ mod tests {
 
     #[test]
     fn unsubscribe_links_need_an_https_url() {
-        assert_eq!(Config::from_text("").unwrap().learning, Learning::default());
+        let unset = Config::from_text("").unwrap().learning;
+        assert_eq!(
+            (unset.options(""), unset.link_prefix.as_ref()),
+            (LearningOptions::default(), None)
+        );
+        assert!(unset.options("acme").hard_bounces && unset.options("acme").complaints);
         let with = |url| Config::from_text(&format!("one-click-unsubscribe yes\n{url}\n"));
         let learning = with("unsubscribe-url https://u.example:8443/a/").unwrap().learning;
         assert_eq!(learning.link_prefix.unwrap(), "https://u.example:8443/a/unsubscribe/");

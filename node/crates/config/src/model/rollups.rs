@@ -14,6 +14,7 @@ pub fn is_rollup(domain: &str) -> bool {
 }
 
 /// `mx PATTERN NAME.rollup [rollup-by-ip] [multi-domain] [separate-hosts]`.
+#[derive(Clone)]
 pub(crate) struct RollupRule {
     pub(crate) patterns: Vec<DomainPattern>,
     pub(crate) name: String,
@@ -33,6 +34,8 @@ pub struct Rollup {
     pub(crate) is_multi_domain: bool,
     /// `separate-hosts`: the failure of one domain's hosts says nothing about the others.
     pub(crate) has_separate_hosts: bool,
+    /// Whether the configuration has no `mx` line with this name.
+    pub(crate) is_built_in: bool,
     /// MX hosts given by exact name. A domain belongs to the rollup only if it has all of them.
     named: Vec<String>,
     /// Host patterns. If there are any, each MX host of a domain that is not in `named` must match
@@ -68,9 +71,12 @@ pub struct Rollups {
 }
 
 impl Rollups {
-    pub(crate) fn new(lines: impl IntoIterator<Item = RollupRule>) -> Self {
+    /// The `written` rollups come first, and replace the `built_in` ones of the same name.
+    pub(crate) fn new(written: &[RollupRule], built_in: &[RollupRule]) -> Self {
         let mut rollups = Self::default();
-        for RollupRule { patterns, name, by_ip, is_multi_domain, has_separate_hosts } in lines {
+        let others = built_in.iter().filter(|it| written.iter().all(|own| own.name != it.name));
+        for (number, line) in written.iter().chain(others).cloned().enumerate() {
+            let RollupRule { patterns, name, by_ip, is_multi_domain, has_separate_hosts } = line;
             let known = rollups.all.iter().position(|rollup| rollup.name == name);
             let index = known.unwrap_or(rollups.all.len());
             if known.is_none() {
@@ -80,6 +86,7 @@ impl Rollups {
                     by_ip,
                     is_multi_domain,
                     has_separate_hosts,
+                    is_built_in: number >= written.len(),
                     named,
                     patterns,
                 });
@@ -100,7 +107,12 @@ impl Rollups {
         rollups
     }
 
-    /// Whether no rollup is configured.
+    /// Whether the configuration has an `mx` line.
+    pub(crate) fn has_written(&self) -> bool {
+        self.all.first().is_some_and(|rollup| !rollup.is_built_in)
+    }
+
+    /// Whether there is no rollup.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.all.is_empty()
@@ -195,7 +207,7 @@ mod tests {
         assert!(config.is_shared("routed.rollup", DEFAULT_VMTA));
         assert!(!config.is_shared("x.example", DEFAULT_VMTA));
         let config = Config::from_text(sections).unwrap();
-        assert!(!config.may_roll_up("x.example", DEFAULT_VMTA));
+        assert!(config.may_roll_up("x.example", DEFAULT_VMTA));
         assert!(
             !config.is_shared("routed.rollup", DEFAULT_VMTA),
             "the queue has its own smtp-hosts"

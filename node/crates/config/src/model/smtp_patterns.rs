@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 
-pub use self::early_providers::REPLACE_PROVIDERS_FILE;
+pub(crate) use self::early_providers::REPLACE_PROVIDERS_FILE;
 use super::reply_table::entry::{Condition, WordError};
 use super::reply_table::{Reading, is_negative};
 use crate::syntax::regex_set::OrderedRegexSet;
@@ -128,6 +128,8 @@ impl Line {
 pub struct Match<'a> {
     /// The line's actions.
     pub rule: &'a ReplyRule,
+    /// The name of its list.
+    pub list: &'a str,
     /// Whether `mode=backoff` also yields to adaptive shaping if a throttle is narrower than the
     /// source address. That is so for the patterns of the early providers files.
     pub yields_to_narrow_shaping: bool,
@@ -178,11 +180,6 @@ impl ReplyPatterns {
         self.lines.iter().any(|line| line.condition.is_some())
     }
 
-    /// A sentence about each harmful pattern that the list has from an early providers file.
-    pub fn harms(&self) -> impl Iterator<Item = String> {
-        self.lines.iter().filter_map(Line::harm)
-    }
-
     /// The first `reply` line that matches a reply. `reply` is the code, a space and the text, with
     /// multiple lines joined by spaces.
     #[must_use]
@@ -201,6 +198,7 @@ impl ReplyPatterns {
         let line = earlier.iter().find(applies).or_else(|| self.lines.get(by_pattern?))?;
         Some(Match {
             rule: &line.rule,
+            list: &self.name,
             yields_to_narrow_shaping: early_providers::contains(&line.rule.pattern),
             is_cause_line: line.condition.is_some(),
         })

@@ -19,6 +19,8 @@ pub(crate) struct Settings {
     by_name: Vec<(&'static str, Vec<Setting>)>,
     /// Whether the section is `<domain *>`.
     pub(crate) is_general: bool,
+    /// Whether the section belongs to the built-in rules.
+    pub(crate) is_built_in: bool,
 }
 
 impl Settings {
@@ -77,14 +79,34 @@ impl<'a> View<'a> {
         Self { scope, layers, masked: Vec::new(), is_direct: false }
     }
 
-    /// The layers other than `<domain *>`.
+    /// The layers other than `<domain *>` and the built-in rules.
     pub(crate) fn specific(&self) -> impl Iterator<Item = &'a Settings> + use<'a, '_> {
-        self.layers.iter().copied().filter(|layer| !layer.is_general)
+        self.layers.iter().copied().filter(|layer| !layer.is_general && !layer.is_built_in)
     }
 
     /// Whether the effective setting of a directive is in `<domain *>`.
     pub(crate) fn is_general(&self, name: &str) -> bool {
         self.layers.get(self.rank(name)).is_some_and(|layer| layer.is_general)
+    }
+
+    /// The effective setting of a directive, if the configuration has it.
+    pub(crate) fn written(&self, name: &str) -> Option<&'a Setting> {
+        self.last(name).filter(|_| !self.layers[self.rank(name)].is_built_in)
+    }
+
+    pub(crate) fn written_flag(&self, name: &str) -> Option<bool> {
+        self.written(name).map(|_| self.flag(name))
+    }
+
+    /// Whether a directive is not set, and another line replaces its default.
+    pub(crate) fn yields(&self, name: &str) -> bool {
+        let others: &[&str] = match name {
+            "retry-after-greylisting" | "retry-after-throttling" => &["retry-recipients-after"],
+            "use-dane" => &["smtp-hosts", "smtp-tls-ca-file"],
+            _ => &[],
+        };
+        let is_set = |other: &&str| self.written(other).is_some() && self.value(other).is_some();
+        others.iter().any(is_set) && self.written(name).is_none()
     }
 
     /// The view `shared`, overridden by those lines of the specific layers that apply in this view.
@@ -139,6 +161,7 @@ impl<'a> View<'a> {
     pub(crate) fn value(&self, name: &str) -> Option<&'a Value> {
         let value = match self.last(name) {
             Some(setting) => setting.values.first(),
+            None if self.yields(name) => None,
             None => checker::default(self.scope, name).first(),
         };
         value.filter(|v| **v != Value::Empty)

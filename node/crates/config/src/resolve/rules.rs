@@ -18,6 +18,8 @@ use crate::model::domain::DomainSettings;
 use crate::model::inbound::SourceSettings;
 use crate::model::logins::PasswordForms;
 use crate::model::reply_table::ReplyTable;
+use crate::model::rollups::is_rollup;
+use crate::model::smtp_patterns::ReplyPatterns;
 use crate::schema::directive::Scope;
 use crate::syntax::network::{DomainPattern, domain_to_ascii, network_contains};
 
@@ -36,6 +38,8 @@ pub(crate) struct Rules {
     pub(crate) has_redirections: bool,
     /// The domains that `queue-to` names.
     pub(crate) queue_targets: HashSet<String>,
+    /// The patterns of the domains that `queue-filter` names.
+    pub(crate) filtered_domains: Vec<String>,
     /// The rollup that the last MX lookup has found for a domain whose settings depend on it.
     pub(crate) known_rollups: Arc<Mutex<HashMap<String, String>>>,
     /// Whether any virtual MTA has a cold virtual MTA to warm up.
@@ -72,14 +76,25 @@ impl fmt::Debug for Rules {
     }
 }
 
+/// The rules of `provider-rules`.
+pub(crate) struct BuiltInRules {
+    /// The settings of the providers' rollups.
+    pub(crate) domains: DomainTable,
+    /// The actions for a reply that no line of the configuration matches.
+    pub(crate) patterns: Arc<ReplyPatterns>,
+}
+
 /// `<domain>` sections at all levels.
 #[derive(Clone)]
 pub(crate) struct DomainLevels {
+    pub(crate) built_in: Option<Arc<BuiltInRules>>,
     pub(crate) global: DomainTable,
     pub(crate) vmtas: HashMap<String, DomainTable>,
     pub(crate) pools: HashMap<String, DomainTable>,
     /// For each virtual MTA, the pool from which it inherits `<domain>` sections.
     pub(crate) pool_of: HashMap<String, String>,
+    /// Whether a section is for a rollup.
+    pub(crate) names_rollup: bool,
     /// The directives that any section sets.
     directives: HashSet<&'static str>,
     /// Cache of resolved settings. The key is the set of matching sections, because queues that
@@ -90,7 +105,7 @@ pub(crate) struct DomainLevels {
 /// The key of the `<domain>` settings cache: the name of the virtual MTA, or else of its pool, if
 /// one of its sections matches, and the indices of the matching sections at each level, for the
 /// queue's domain and for each whose settings it inherits.
-type CacheKey = (Option<String>, Vec<[Vec<u32>; 3]>);
+type CacheKey = (Option<String>, Vec<[Vec<u32>; 4]>);
 
 impl DomainLevels {
     pub(crate) fn new(
@@ -99,15 +114,33 @@ impl DomainLevels {
         pool_of: HashMap<String, String>,
     ) -> Self {
         let tables = vmtas.values().chain(pools.values()).chain([&global]);
+        let names_rollup =
+            tables.clone().flat_map(DomainTable::patterns).any(|it| is_rollup(&representative(it)));
         let lines = tables.flat_map(DomainTable::sections).flat_map(|(_, it)| it.lines());
         let directives = lines.map(|line| line.row.name).collect();
-        Self { global, vmtas, pools, pool_of, directives, cache: Arc::default() }
+        Self {
+            built_in: None,
+            global,
+            vmtas,
+            pools,
+            pool_of,
+            names_rollup,
+            directives,
+            cache: Arc::default(),
+        }
     }
 
     /// The tables that apply to a virtual MTA: its own, its pool's and the global one.
     pub(crate) fn tables(&self, vmta: &str) -> [Option<&DomainTable>; 3] {
         let pool = self.pool_of.get(vmta).and_then(|pool| self.pools.get(pool));
         [self.vmtas.get(vmta), pool, Some(&self.global)]
+    }
+
+    /// Like [`Self::tables`], followed by the built-in one if it can match the domain.
+    fn tables_for(&self, domain: &str, vmta: &str) -> [Option<&DomainTable>; 4] {
+        let [own, pool, global] = self.tables(vmta);
+        let built_in = self.built_in.as_deref().filter(|_| is_rollup(domain));
+        [own, pool, global, built_in.map(|rules| &rules.domains)]
     }
 
     /// Whether any section sets this directive.
@@ -125,7 +158,7 @@ impl DomainLevels {
     /// The layers of settings for a queue, in order of precedence.
     pub(crate) fn view(&self, domain: &str, vmta: &str) -> View<'_> {
         let domain = domain_to_ascii(domain).unwrap_or_else(|| domain.to_lowercase());
-        let tables = self.tables(vmta);
+        let tables = self.tables_for(&domain, vmta);
         let layers = tables.into_iter().flatten().flat_map(|table| {
             table.matching(&domain).into_iter().map(|index| table.settings(index))
         });
@@ -175,8 +208,9 @@ impl DomainLevels {
         build: impl FnOnce() -> DomainSettings,
     ) -> Arc<DomainSettings> {
         let domain = domain_to_ascii(domain).unwrap_or_else(|| domain.to_lowercase());
-        let tables = self.tables(vmta);
-        let of = |name: &String| tables.map(|t| t.map(|t| t.matching(name)).unwrap_or_default());
+        let of = |name: &String| {
+            self.tables_for(name, vmta).map(|t| t.map(|t| t.matching(name)).unwrap_or_default())
+        };
         let matched: Vec<_> = std::iter::once(&domain).chain(shared).map(of).collect();
         let has = |level: usize| matched.iter().any(|indices| !indices[level].is_empty());
         let pool = || self.pool_of.get(vmta).filter(|_| has(1)).cloned();
@@ -221,8 +255,9 @@ pub(crate) struct SourceTable {
     cache: Arc<Mutex<HashMap<SourceCacheKey, Arc<SourceSettings>>>>,
 }
 
-/// The names of the matching named sections, and the indices of the matching networks.
-type SourceCacheKey = (Vec<String>, Vec<usize>);
+/// The names of the matching named sections, the indices of the matching networks, and whether the
+/// client has logged in.
+type SourceCacheKey = (Vec<String>, Vec<usize>, bool);
 
 impl SourceTable {
     /// A table without sections.
@@ -269,18 +304,18 @@ impl SourceTable {
     pub(crate) fn settings(
         &self,
         client: IpAddr,
-        names: &[&str],
-        build: impl FnOnce(String, &View<'_>) -> SourceSettings,
+        (names, has_login): (&[&str], bool),
+        build: impl FnOnce(String, &View<'_>, bool) -> SourceSettings,
     ) -> Arc<SourceSettings> {
         let named = names.iter().filter(|name| self.named.contains_key(**name));
         let about = |at: &usize| network_contains(&self.networks[*at].0, client);
         let networks = (0..self.networks.len()).filter(about).collect();
-        let key = (named.map(|name| (*name).to_owned()).collect(), networks);
+        let key = (named.map(|name| (*name).to_owned()).collect(), networks, has_login);
         if let Some(known) = self.cache.lock().get(&key) {
             return Arc::clone(known);
         }
         let (name, view) = self.view(Some(client), names);
-        let settings = Arc::new(build(name, &view));
+        let settings = Arc::new(build(name, &view, has_login));
         let mut cache = self.cache.lock();
         if cache.len() >= MAX_CACHED {
             cache.clear();

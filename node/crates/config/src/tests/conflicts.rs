@@ -190,7 +190,7 @@ fn virtual_mtas_must_be_selectable() {
 #[test]
 fn a_key_must_sign_mail() {
     let (sign, unused) = (domain("*", "dkim-sign yes"), [("domain-key", "no mail is signed")]);
-    check(&[KEY], &unused);
+    check(&[KEY], &[]);
     check(&[KEY, &domain("*", "dkim-sign no")], &unused);
     check(&[&vmta("v", &(KEY.to_owned() + &domain("*", "dkim-sign no"))), KEY, &sign], &unused);
     let list = section("domain-key-list l", KEY.trim_end());
@@ -355,7 +355,6 @@ fn options_need_their_features() {
     let oauth = "auth-username u; auth-oauth-token-url https://id.example/t; \
                  auth-oauth-client-id c; auth-oauth-client-secret s; smtp-tls-ca-file /ca";
     for (option, others, repair) in [
-        ("adaptive-interval 2m", "log-tls yes", "adaptive-shaping yes"),
         ("tls-fallback after-delay", "require-starttls yes", "require-starttls no"),
         ("tls-fallback never", "use-starttls no", "use-starttls yes"),
         ("smtp-hosts mx.example", "type discard", "type smtp"),
@@ -369,7 +368,6 @@ fn options_need_their_features() {
     check(&[&password, &domain("a.example", oauth)], &[("auth-password", "OAuth")]);
     check(&[&domain("*", "hold-warm-up-when-throttled yes")], &[("hold-warm-up", "no quota")]);
     check(&[&domain("*", "max-cold-virtual-mta-msg 9/d")], &[("max-cold", "without cold")]);
-    check(&[&source("0/0", "date-header-time delivery")], &[("date-header", "no Date header")]);
     check(&["tls-report-organization O\n"], &[("tls-report-org", "without tls-report")]);
     check(&["tls-report-organization O\ntls-report no\n"], &[]);
     let moved = section("acct-file a.csv", "move-to /done; delete-after 3d");

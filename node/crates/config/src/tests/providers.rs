@@ -1,12 +1,11 @@
-//! Tests of the sample configuration for large mailbox providers, `deploy/sample/providers`.
+//! Tests of the built-in rules for large mailbox providers, and of an included copy.
 
-use convoy_base::id::DEFAULT_VMTA;
+use convoy_base::id::{DEFAULT_VMTA, QueueName};
 
 use super::{diagnostics_of, parse_valid};
 use crate::model::reply_table::Echoes;
 use crate::model::smtp_patterns::{ModeAction, QueueAction, ReplyRule};
-
-const FILE: &str = include_str!("../../../../../deploy/sample/providers");
+use crate::providers::TEXT as FILE;
 
 #[test]
 fn the_file_loads_without_diagnostics() {
@@ -16,7 +15,7 @@ fn the_file_loads_without_diagnostics() {
 
 #[test]
 fn mail_for_a_provider_has_a_queue_with_its_limits() {
-    let config = parse_valid(FILE);
+    let config = parse_valid("");
     // Each case has the most preferred MX hosts, then the expected queue, connection limit,
     // messages per connection and whether TLS is required.
     for (exchangers, queue, connections, messages, encrypted) in [
@@ -32,7 +31,7 @@ fn mail_for_a_provider_has_a_queue_with_its_limits() {
         ("mx-ha02.web.de", "gmx", 4, 20, true),
         ("mx00.kundenserver.de mx01.kundenserver.de", "ionos", 4, 20, true),
         ("mx00.t-online.de mx01.t-online.de", "t-online", 10, 50, true),
-        ("smtp-in.orange.fr", "orange", 3, 100, false),
+        ("smtp-in.orange.fr", "orange", 2, 100, false),
         ("smtpz4.laposte.net", "laposte", 2, 100, false),
         ("mxs.mail.ru", "mail-ru", 10, 50, false),
         (
@@ -63,6 +62,61 @@ fn mail_for_a_provider_has_a_queue_with_its_limits() {
     assert_eq!(rollups.map(|it| config.has_separate_hosts(it)), [true, true, false]);
     assert!(!config.mixes_domains("google.rollup"));
     assert!(config.rollups.of(&["mx.x.example"]).is_none());
+}
+
+const GOOGLE: [&str; 1] = ["gmail-smtp-in.l.google.com"];
+
+/// The queue of mail to gmail.com, and the queues whose limits that shares.
+fn route_of_gmail(config: &crate::Config) -> (String, usize) {
+    let rollup = config.roll_up("gmail.com", DEFAULT_VMTA, config.rollups.of(&GOOGLE));
+    let domain = rollup.map_or("gmail.com", |it| &it.name).to_owned();
+    let shared =
+        config.shared_queues(&QueueName { domain: domain.clone(), vmta: DEFAULT_VMTA.into() });
+    (domain, shared.len())
+}
+
+#[test]
+fn a_built_in_rollup_never_changes_what_a_line_means() {
+    let all = |line: &str| format!("<domain *>\n{line}\n</domain>\n");
+    let own_list = "<mx-rollup-list>\nmx *.google.com own.rollup\n</mx-rollup-list>\n";
+    let section = "<domain google.rollup>\nmax-smtp-out 5\n</domain>\n";
+    for (text, queue, shared, messages) in [
+        (String::new(), "google.rollup", 0, Some(50)),
+        (all("max-smtp-out 20\nmax-msg-per-connection 7"), "google.rollup", 0, Some(7)),
+        (all("max-smtp-out 2"), "gmail.com", 0, Some(50)),
+        (all("max-msg-rate 100/h"), "gmail.com", 0, Some(50)),
+        (all("max-msg-rate 100/h") + section, "google.rollup", 0, Some(50)),
+        ("<domain gmail.com>\nmax-smtp-out 3\n</domain>".into(), "gmail.com", 1, Some(50)),
+        ("<acct-file a>\nqueue-filter gmail.com/*\n</acct-file>".into(), "gmail.com", 0, Some(50)),
+        (own_list.into(), "own.rollup", 0, None),
+        ("provider-rules no".into(), "gmail.com", 0, None),
+    ] {
+        let config = parse_valid(&text);
+        assert_eq!(route_of_gmail(&config), (queue.to_owned(), shared), "{text}");
+        assert_eq!(config.queue(queue, DEFAULT_VMTA).max_msg_per_connection, messages, "{text}");
+    }
+}
+
+#[test]
+fn a_setting_shows_whether_it_is_written_or_built_in() {
+    let config = parse_valid("<domain *>\nretry-after 7m\nretry-recipients-after 1h\n</domain>\n");
+    let all = config.show_settings("orange.rollup", DEFAULT_VMTA);
+    for (name, value, file) in [
+        ("retry-after", "7m", Some("config")),
+        ("max-rcpt-per-transaction", "100", Some("built-in provider rules")),
+        ("retry-after-greylisting", "\"\"", None),
+        ("backoff-retry-after", "1h", None),
+    ] {
+        let (_, shown, at) = all.iter().find(|it| it.0 == name).unwrap();
+        assert_eq!((&**shown, at.as_ref().and_then(|at| at.file().to_str())), (value, file));
+    }
+}
+
+#[test]
+fn the_built_in_text_replaces_a_missing_copy() {
+    let config = parse_valid("<domain *>\nmax-smtp-out 20\n</domain>\ninclude providers\n");
+    assert_eq!(config.queue("orange.rollup", DEFAULT_VMTA).max_smtp_out, Some(2));
+    assert!(crate::Config::from_text("include provider\n").is_err());
 }
 
 #[test]

@@ -271,15 +271,15 @@ fn the_server_has_defaults() {
     assert_eq!(q.bounce_after, Duration::from_secs(4 * 86_400 + 12 * 3_600));
     assert_eq!(q.smtp_greeting_timeout, Duration::from_secs(300));
     assert_eq!(q.smtp_data_termination_timeout, Duration::from_secs(600));
-    assert_eq!((q.connect_timeout, q.data_send_timeout), (minutes(2), minutes(3)));
-    assert!(q.use_starttls && !q.require_starttls && q.bounce_upon_5xx_greeting);
+    assert_eq!((q.connect_timeout, q.data_send_timeout), (Duration::from_secs(20), minutes(3)));
+    assert!(q.use_starttls && !q.require_starttls && !q.bounce_upon_5xx_greeting);
     assert!(q.tls.versions.v1_2 && q.tls.versions.v1_3 && q.tls.ciphersuites.is_none());
     assert_eq!(q.tls.ciphers, "HIGH:!ADH:@STRENGTH");
     assert_eq!(q.max_errors_per_connection, None);
     let s = config.source("127.0.0.1".parse().unwrap(), None, None);
     assert!(s.smtp_service && s.allow_auth && s.allow_chunking && s.add_received_header);
     assert!(!s.always_allow_relaying && !s.allow_starttls && !s.require_auth);
-    assert_eq!((s.max_message_size_bytes, s.max_message_hops), (None, 100));
+    assert_eq!((s.max_message_size_bytes, s.max_message_hops), (Some(50 << 20), 100));
     assert_eq!((s.smtp_command_timeout, s.smtp_data_timeout), (minutes(10), minutes(10)));
 }
 

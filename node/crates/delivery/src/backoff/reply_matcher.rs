@@ -77,10 +77,8 @@ impl ReplyMatcher {
         answer: &RemoteReply,
         culprit: Option<Culprit<'_>>,
     ) -> Result<(), IpAddr> {
-        let (Some(pattern), Some(patterns)) = (&verdict.pattern, &self.patterns) else {
-            return Ok(());
-        };
-        let (Pattern { actions, text, .. }, list, mta) = (&**pattern, patterns.name(), &self.mta);
+        let Some(pattern) = &verdict.pattern else { return Ok(()) };
+        let (Pattern { actions, text, list, .. }, mta) = (&**pattern, &self.mta);
         let quoted = reply_urls::shorten(&verdict.outcome.reply, QUOTED_MAX);
         let reason = format!("\"{quoted}\" from {mta} matches {text} of smtp-pattern-list {list}");
         if let Some(action) =

@@ -330,7 +330,7 @@ impl Bouncer<'_> {
             None => return false,
         };
         let config = self.config;
-        let learns = self.store.learning(config.learning.defaults, &stored.envelope).hard_bounces;
+        let learns = self.store.learning(config, &stored.envelope).hard_bounces;
         // A reply that bounces a whole queue is not about this message.
         let feeds_breakers =
             verdict.of_reply().is_none() && self.store.feeds_breakers(config, &stored.envelope);

@@ -25,6 +25,7 @@ use convoy_config::{Config, DomainSettings};
 use convoy_mailauth::dkim::{self, BodyHash, Canon, Draft, Key, SignError, SignatureOptions};
 use convoy_message::Origin;
 use convoy_message::headers::Headers;
+use convoy_proto::objects::DkimKey;
 use convoy_state::meta::directory::Directory;
 use convoy_state::model::Excerpt;
 
@@ -149,7 +150,13 @@ impl Signer {
         let holds = |reason: &SigningFailure| reason.is_local() || settings.dkim_hold_unsigned;
         let is_requested =
             tenant_keys.as_ref().is_some_and(|keys| keys.as_ref().err().is_none_or(holds))
-                || settings.signatures.iter().any(|s| is_wanted(s, is_asked))
+                || settings.signatures.iter().any(|s| match s.sign {
+                    Sign::IfKeyMatches => {
+                        tenant_keys.is_none()
+                            && (envelope.dkim.is_some() || self.has_keys(&config, queue))
+                    }
+                    _ => is_wanted(s, is_asked),
+                })
                 || (is_internal && has_field(REPORT_FIELD));
         if !is_requested {
             let is_signed_by_operator = config.esp.operator_dkim_domain.is_some();
@@ -169,6 +176,11 @@ impl Signer {
             tenant: envelope.tenant.clone(),
             tenant_keys,
         })
+    }
+
+    /// Whether there is any key that may sign the queue's mail without a tenant.
+    pub(crate) fn has_keys(&self, config: &Config, queue: &QueueName) -> bool {
+        config.domain_keys.of(&queue.vmta).next().is_some() || self.directory.count::<DkimKey>() > 0
     }
 
     /// The number of signatures made, and the number that were requested but could not be made.
@@ -301,7 +313,10 @@ impl Signer {
             // Always sign TLS reports, because receivers ignore unsigned ones (RFC 8460 3).
             if (is_report && n == 0) || is_wanted(settings, is_asked) {
                 let choice = chooser.choose(settings, n == 0);
-                results.push(choice.and_then(|key| self.signature(attempt, settings, &key)));
+                let has_no_key = choice.as_ref().is_err_and(SigningFailure::is_lack_of_key);
+                if is_report || !(has_no_key && settings.sign == Sign::IfKeyMatches) {
+                    results.push(choice.and_then(|key| self.signature(attempt, settings, &key)));
+                }
             }
         }
         results
@@ -428,7 +443,7 @@ impl Signer {
 fn is_wanted(settings: &SignatureSettings, is_asked: impl FnOnce() -> bool) -> bool {
     match settings.sign {
         Sign::Never => false,
-        Sign::Always => true,
+        Sign::Always | Sign::IfKeyMatches => true,
         Sign::WhenAsked => is_asked(),
     }
 }

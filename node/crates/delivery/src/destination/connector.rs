@@ -271,6 +271,10 @@ fn paced_lane(queue: &QueueContext, lanes: &Lanes) -> Option<Choice> {
         Sign::Never => Signing::Never,
         Sign::WhenAsked => Signing::Sometimes,
         Sign::Always => Signing::Always,
+        Sign::IfKeyMatches if queue.config.domain_keys.of(&queue.name.vmta).next().is_some() => {
+            Signing::Always
+        }
+        Sign::IfKeyMatches => Signing::Sometimes,
     });
     queue.shared.content.pacer.choose(lanes.with_mail(), signing.max().unwrap_or(Signing::Never))
 }

@@ -125,7 +125,9 @@ fn describe(queue: &QueueContext, limit: WaitFor) -> String {
             let has_own = !settings.source_ip_max_msg_rate.is_empty()
                 || !settings.source_ip_max_data_volume_rate.is_empty();
             let of_sources = if has_own { "the rate of a source address" } else { "" };
-            let is_shaped = settings.adaptive_shaping.is_some();
+            let is_shaped = settings.adaptive_shaping.is_some()
+                && (settings.max_msg_rate.is_none()
+                    || queue.shared.shaping.controllers().of(&queue.name.domain).next().is_some());
             let bounds = limits.messages.iter().chain(&limits.volumes).collect();
             (bounds, if is_shaped { "adaptive shaping" } else { of_sources })
         }

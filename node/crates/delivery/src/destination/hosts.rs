@@ -192,7 +192,7 @@ impl Hosts {
     /// If a connection of a shaped queue failed because of throttling, charges it to its address's
     /// rate and returns the longest delay before the next one. The controller learns only from
     /// attempts, so `retry-after` would leave it without evidence. The delay doubles with each
-    /// failure in a row.
+    /// failure in a row. In back-off mode, `backoff-retry-after` applies instead.
     fn on_throttled(
         &self,
         queue: &QueueContext,
@@ -211,9 +211,9 @@ impl Hosts {
         let source = path.source_ip.parse().ok().filter(|_| is_about_address);
         let rate = source.and_then(|ip| shared.shaping.messages(&queue.name.domain, ip));
         let _is_used_up = shared.limits.spend(rate.as_slice(), 1, monotonic());
-        Some(
-            (interval / THROTTLED_RETRY_DIVISOR).saturating_mul(2u32.saturating_pow(self.failures)),
-        )
+        let delay =
+            (interval / THROTTLED_RETRY_DIVISOR).saturating_mul(2u32.saturating_pow(self.failures));
+        (!shared.backoff.is_backoff(&queue.name, settings)).then_some(delay)
     }
 }
 

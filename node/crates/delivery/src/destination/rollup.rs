@@ -74,7 +74,10 @@ impl Rollup {
             Err(ResolverDown) => (Duration::ZERO, Found::Nothing),
             Ok(Ok(Some(rollup))) => (Duration::ZERO, Found::Rollup(rollup)),
             Ok(Ok(None)) => (MX_CACHE_TTL, Found::Nothing),
-            Ok(Err(_)) if is_connected => (LOOKUP_RETRY, Found::Nothing),
+            // A session then gets the same answer, and reports it with its address and TLS policy.
+            Ok(Err(_)) if is_connected || !queue.config.names_rollups() => {
+                (LOOKUP_RETRY, Found::Nothing)
+            }
             Ok(Err(text)) => {
                 let failure = QueueFailure::of_route(&RouteError::Temporary(text), &queue.settings);
                 // The cache has asked a second node, if there is one.

@@ -334,7 +334,7 @@ fn volumes_and_new_connections_have_limits_of_their_own() {
         "<virtual-mta v>\n max-smtp-data-volume-rate 1g/h\n</virtual-mta>\n\
          <domain x.example>\n max-data-volume-rate 5k/m\n smtp-out-rampup-interval 10s\n \
          source-ip-max-data-volume-rate 10.0.0.0/8 1k/m\n max-connect-rate 9/m\n</domain>\n\
-         <domain y.example>\n max-connect-rate 9/m\n</domain>\n",
+         <domain y.example>\n max-connect-rate 9/m\n adaptive-shaping no\n</domain>\n",
     )
     .unwrap();
     let names = |bounds: &[LimitSpec]| -> Vec<String> {

@@ -66,16 +66,11 @@ pub(crate) fn from_reply(class: Class, answer: &RemoteReply) -> Outcome {
     Outcome { reply: answer.to_string(), ..local_outcome(class, status, "") }
 }
 
-pub(super) fn refused(phase: Phase, answer: &RemoteReply, settings: &DomainSettings) -> Outcome {
-    if !answer.is_permanent() {
-        return from_reply(Class::Deferred, answer);
+pub(super) fn refused(phase: Phase, answer: &RemoteReply) -> Outcome {
+    match answer.is_permanent() {
+        true => from_reply(Class::Bounced, answer).at(stage(phase)),
+        false => from_reply(Class::Deferred, answer),
     }
-    let outcome = from_reply(Class::Bounced, answer).at(stage(phase));
-    let invalid_mailbox = answer.code == 553
-        && answer.enhanced.is_none()
-        && phase == Phase::Rcpt
-        && settings.smtp_553_means_invalid_mailbox;
-    if invalid_mailbox { Outcome { status: Status(5, 1, 1), ..outcome } } else { outcome }
 }
 
 pub(super) fn unsupported(lack: MissingCapability) -> Outcome {

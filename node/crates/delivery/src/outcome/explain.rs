@@ -44,7 +44,7 @@ pub(crate) fn all(
             known.push((case, settings, new.clone()));
             new
         });
-        let learning = cluster.learning(config.learning.defaults, tenant);
+        let learning = cluster.learning(config.learning.options(tenant), tenant);
         found.suppresses = found.hard_bounce && learning.hard_bounces;
         explanations.push(ReplyExplanation { queue: format!("{domain}/{vmta}"), ..found });
     }
@@ -158,7 +158,7 @@ mod tests {
 
     use super::*;
 
-    const CONFIG: &str = "<smtp-pattern-list l>\n reply /mine/ mode=backoff\n\
+    const CONFIG: &str = "provider-rules no\n<smtp-pattern-list l>\n reply /mine/ mode=backoff\n\
         reply /keep/ defer-queue\n\
         cause blocked scope=source-address disable-source-ip,skip-mx\n\
         cause rate scope=source-address mode=backoff\n</smtp-pattern-list>\n\
@@ -172,7 +172,7 @@ mod tests {
         let (address, sender) = ("550 IP frequency limited", "421 rate limit for your DKIM domain");
         for (domain, reply, expected) in [
             ("a.example", address, "defer slow-source-address"),
-            ("b.example", address, "bounce"),
+            ("b.example", address, "bounce slow-source-address"),
             ("a.example", sender, "defer slow-sender-domain"),
             ("a.example", &format!("{sender}, mine"), "defer mode=backoff slow-sender-domain"),
             ("a.example", "451 mine", "defer slow-by-evidence"),
@@ -207,7 +207,7 @@ mod tests {
         ];
         let found = all(&Config::from_text(CONFIG).unwrap(), &Cluster::default(), &requests);
         let bounces: Vec<_> = found.iter().map(|it| it.bounces).collect();
-        assert_eq!(bounces, [true, false, true, true, true, true, false]);
+        assert_eq!(bounces, [true, false, true, true, true, false, false]);
         let hard: Vec<_> = found.iter().map(|it| it.hard_bounce).collect();
         assert_eq!(hard, [false, false, false, true, false, false, false]);
         assert_eq!(found[2].queue, "c.example/{default}");

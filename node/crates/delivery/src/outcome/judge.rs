@@ -9,8 +9,8 @@
 //!    otherwise.
 //! 2. The reply table gives the cause, and the scope, which is whose mail the reply means. A scope
 //!    is narrow if that is a message, a mailbox, or a sender's or recipient's domain. Cause and
-//!    scope give any throttling. The first matching line of the `smtp-pattern-list` gives the
-//!    actions.
+//!    scope give any throttling. The first matching line of the `smtp-pattern-list`, or else of the
+//!    built-in rules, gives the actions.
 //! 3. They decide where the mail may be tried at once: first from another node ([`NodeFault`]), and
 //!    then at the next host ([`Verdict::tries_next_host`]). If neither applies or
 //!    succeeds, a deferred recipient waits for `retry-after`, and bounces after `bounce-after`.
@@ -51,7 +51,9 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::model::reply_table::{Cause, Echoes, Reading, Scope, Throttle};
-use convoy_config::model::smtp_patterns::{Actions, Match, QueueAction};
+use convoy_config::model::smtp_patterns::{
+    ActionDuration, Actions, Match, QueueAction, ReplyPatterns,
+};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::outcome::Stage;
 use convoy_message::{Class, Outcome, Reason, Status};
@@ -59,6 +61,9 @@ use convoy_smtp::client::{Failure, MissingCapability, Phase, RcptResult, RemoteR
 
 use self::route_fault::Route;
 use super::classify;
+
+/// How long the built-in rules disable an address under `reenable-source-ip-after never`.
+const LONGEST_REST: Duration = Duration::from_mins(30);
 
 /// Everything besides the result on which a verdict depends.
 #[derive(Clone, Copy)]
@@ -151,6 +156,8 @@ pub(crate) struct Pattern {
     pub(crate) actions: Actions,
     /// The condition, as operators have written it.
     pub(crate) text: String,
+    /// The name of its list.
+    pub(crate) list: String,
     /// See [`Reading::is_left_to_shaping`].
     pub(crate) is_left_to_shaping: bool,
 }
@@ -217,7 +224,7 @@ fn by_code(result: &RcptResult, facts: &Facts<'_>) -> Outcome {
     let Facts { config, settings, provider, transaction, .. } = *facts;
     match result {
         RcptResult::Accepted(answer) => classify::from_reply(Class::Delivered, answer),
-        RcptResult::Refused { phase, answer } => classify::refused(*phase, answer, settings),
+        RcptResult::Refused { phase, answer } => classify::refused(*phase, answer),
         RcptResult::Lacks(lack) => classify::unsupported(*lack),
         // A server that the operator chose says nothing about any recipient in its greeting.
         RcptResult::Broken(Failure::Greeting(answer))
@@ -245,9 +252,21 @@ fn read(verdict: &mut Verdict, answer: &RemoteReply, facts: &Facts<'_>) {
     if verdict.is_by_customer {
         reading.scope = Some(Scope::RecipientDomain);
     }
-    let found = config.patterns_of(facts.settings).and_then(|list| list.find_for(reply, reading));
+    let written = config.patterns_of(facts.settings).and_then(|list| list.find_for(reply, reading));
+    let found = written.or_else(|| facts.built_in(verdict.phase)?.find_for(reply, reading));
     verdict.reading = reading;
     verdict.pattern = found.map(|found| Pattern::of(found, reading, facts.settings));
+    if let (None, None, Some(pattern)) =
+        (written, facts.settings.reenable_source_ip_after, &mut verdict.pattern)
+    {
+        pattern.actions.disable_source = Some(ActionDuration::For(LONGEST_REST));
+    }
+    let names_mailbox = matches!(reading.cause, Cause::Unknown | Cause::BadMailbox);
+    if (answer.code, answer.enhanced, verdict.phase) == (553, None, Phase::Rcpt)
+        && facts.settings.smtp_553_means_invalid_mailbox.unwrap_or(names_mailbox)
+    {
+        verdict.outcome.status = Status(5, 1, 1);
+    }
     verdict.throttle = reading.throttling_with(found).filter(|_| facts.disabled_before.is_none());
 
     // A limit on recipients is met by a smaller transaction. The status x.5.3 means one in any
@@ -320,15 +339,18 @@ fn actions(verdict: &Verdict, facts: &Facts<'_>) -> Actions {
     if stays { Actions { course: None, bounce_rcpt: false, ..actions } } else { actions }
 }
 
-/// Whether a 5xx reply only defers: a pattern says so, or its cause is temporary and the queue
-/// has adaptive shaping or `cause` lines.
+/// Whether a 5xx reply only defers: a pattern says so, or its cause is temporary and the
+/// built-in rules apply, or the queue's own lines react to causes.
 fn only_defers(verdict: &Verdict, facts: &Facts<'_>) -> bool {
     let passes = verdict.reading.is_temporary || verdict.is_by_customer;
     match verdict.actions().course {
         Some(QueueAction::DeferQueue) => true,
         Some(QueueAction::SkipMx) if facts.disabled_before.is_some() => true,
         Some(QueueAction::SkipMx | QueueAction::BounceQueue) | None => {
-            passes && facts.config.defers_temporary_refusals(facts.settings)
+            passes
+                && (facts.built_in(verdict.phase).is_some()
+                    || facts.settings.shaping_replaces_backoff
+                    || facts.config.patterns_of(facts.settings).is_some_and(|it| it.uses_causes()))
         }
     }
 }
@@ -380,6 +402,12 @@ fn overrule(
 }
 
 impl Facts<'_> {
+    /// The built-in actions for replies, which yield to `bounce-upon-5xx-greeting yes`.
+    fn built_in(&self, phase: Phase) -> Option<&ReplyPatterns> {
+        let bounces = phase == Phase::Greeting && self.settings.bounce_upon_5xx_greeting;
+        self.config.built_in_patterns().filter(|_| !bounces)
+    }
+
     /// The name of the queue's `smtp-pattern-list`.
     fn list(&self) -> &str {
         self.config.patterns_of(self.settings).map_or("", |list| list.name())
@@ -389,7 +417,8 @@ impl Facts<'_> {
 impl Pattern {
     pub(crate) fn of(found: Match<'_>, reading: Reading, settings: &DomainSettings) -> Box<Self> {
         let is_left_to_shaping = reading.is_left_to_shaping(found, settings);
-        Box::new(Self { actions: found.rule.actions, text: found.to_string(), is_left_to_shaping })
+        let (text, list) = (found.to_string(), found.list.to_owned());
+        Box::new(Self { actions: found.rule.actions, text, list, is_left_to_shaping })
     }
 }
 

@@ -52,6 +52,8 @@ pub(crate) struct QueueMemory {
     pub(crate) starved_at: Option<Instant>,
     /// When the learned limit of a server last refused the queue a connection, and that limit.
     pub(crate) server_limit: Option<(Instant, u64)>,
+    /// The most recipients for one transaction after a refusal of more, and until when.
+    pub(crate) recipient_limit: Option<(usize, Instant)>,
     /// The nodes and hosts between which the queue may have connections open.
     open: Vec<((NodeId, SocketAddr), Weak<()>)>,
     /// When the queue last needed a connection while it had none.

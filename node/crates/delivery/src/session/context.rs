@@ -85,7 +85,7 @@ impl SessionContext {
             remote: None,
             resolver: self.shared.routing.resolver.as_ref(),
             settings: &self.settings,
-            use_dane: self.settings.use_dane,
+            use_dane: self.shared.tls.dnssec.allows_dane(&self.settings),
             use_mta_sts: self.settings.use_mta_sts,
             require,
             waited: self.failures > 0,
@@ -203,7 +203,7 @@ impl SessionContext {
             shaping.has_room_for(&self.queue.domain, source).then_some(())?;
             shaping.meters.meter(&self.queue, source, &self.settings, interval)
         });
-        if patterns.is_none() && meter.is_none() {
+        if patterns.is_none() && meter.is_none() && self.config.built_in_patterns().is_none() {
             return None;
         }
         let message_limit = meter.as_ref().and_then(|_| shaping.message_limit(&self.queue.domain));

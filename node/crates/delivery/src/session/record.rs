@@ -353,7 +353,7 @@ fn attempt<'a>(
 ) -> Attempt<'a> {
     let LoadedBatch { stored, body, .. } = loaded;
     let (store, current) = (&session.shared.store, session.shared.config.load());
-    let learns = store.learning(current.learning.defaults, &stored.envelope).hard_bounces;
+    let learns = store.learning(&current, &stored.envelope).hard_bounces;
     let feeds_breakers = store.feeds_breakers(&current, &stored.envelope);
     let counts_deferrals = feeds_breakers && store.counts_deferrals(&current);
     let attempt = store.attempt((&session.config, settings), (stored, body), path);

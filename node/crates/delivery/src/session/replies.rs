@@ -9,7 +9,6 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::MessageId;
 use convoy_config::model::reply_table::{Echoes, Throttle};
 use convoy_config::model::smtp_patterns::ModeAction;
-use convoy_message::outcome::Stage;
 use convoy_smtp::client::{Failure, RcptResult};
 
 use super::context::SessionContext;
@@ -65,7 +64,7 @@ pub(super) fn judge_and_act(
         // may have the same message.
         return judge(result, &Facts { disabled_before: Some(earlier), ..*facts });
     }
-    if verdict.throttle == Some(Throttle::Connections) && verdict.stage() == Stage::Session {
+    if verdict.throttle == Some(Throttle::Connections) {
         verdict.is_at_server_limit = learn_server_limit(session, driver);
     }
     let sighting = Sighting {

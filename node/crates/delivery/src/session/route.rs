@@ -90,6 +90,7 @@ pub(super) async fn plan<'a>(
         let failure = QueueFailure::deferred(Status(4, 3, 5), "no such virtual MTA");
         return Err(last_host_error(failure, Box::new(smtp_path())));
     }
+    session.shared.tls.check_dnssec(&session.settings).await;
     let planning = LateHosts::plan(sender, transcript, purpose);
     let has_failed = |it: &Result<_, plan::NoRoute>| it.as_ref().is_err_and(|it| it.is_unanswered);
     let planned = sender.look_up(planning, has_failed).await.map_err(|_| resolver_down())?;

@@ -131,7 +131,7 @@ async fn prepare(
     if internal_hosts::is_forbidden(session, link, &loaded) {
         return Err(ready(Box::pin(internal_hosts::defer(session, &batch, &loaded)).await));
     }
-    fit::keep_within_limits(link, &mut loaded)?;
+    fit::keep_within_limits(session, link, &mut loaded)?;
     if session.settings.check_spf_outbound {
         let refused =
             spf_check::reject_unless_pass(session, &batch, &loaded, link.source, &link.path);

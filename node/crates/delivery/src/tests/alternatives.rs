@@ -120,7 +120,7 @@ async fn at_most_three_hosts_refuse_a_message_in_one_attempt() {
     for _ in 0..5 {
         sinks.push(replying(&[("MAIL", "451 4.7.0 slow down")]).await);
     }
-    let site = site(&sinks.iter().map(port).collect::<Vec<_>>(), "");
+    let site = site(&sinks.iter().map(port).collect::<Vec<_>>(), "adaptive-shaping no");
     site.queue.submit(Message::default());
     until_outcomes(&site, 1).await;
     assert_eq!(sinks.iter().map(Sink::connections).collect::<Vec<_>>(), [1, 1, 1, 0, 0]);

@@ -118,10 +118,10 @@ async fn only_servers_without_8bitmime_get_converted_mail_and_each_form_is_signe
     let old = Sink::start(Behaviour::default()).await;
     let untouched = Sink::start(Behaviour::default()).await;
     let modern = sink_with(directory.path(), "250-8BITMIME\r\n").await;
-    let rest = "dkim-sign yes\n convert-to-7bit yes";
+    let rest = "dkim-sign yes";
     let text = domain("x.example", &old, rest)
         + &domain("y.example", &modern, rest)
-        + &domain("z.example", &untouched, "dkim-sign yes");
+        + &domain("z.example", &untouched, "dkim-sign yes\n convert-to-7bit no");
     let site = Harness::start(&text);
     let record = add_key(&site, directory.path(), &text);
     let body = format!("{FROM}\r\n{}", "K\u{f6}ln\r\n".repeat(10_000));

@@ -125,12 +125,12 @@ async fn a_retry_reaches_a_slow_host_that_the_attempt_limit_left_out() {
 
 #[actix_rt::test]
 async fn a_tenant_reaches_an_internal_host_only_by_a_configured_route() {
-    let on = "restrict-tenant-delivery yes";
+    let on = "";
     for (global, line, address, is_allowed) in [
         (on, "", "u@x.example", false),
         (on, "", "u@[127.0.0.1]", false),
         (on, "smtp-hosts lookup-mx:x.example", "u@x.example", true),
-        ("", "", "u@x.example", true),
+        ("restrict-tenant-delivery no", "", "u@x.example", true),
     ] {
         let sink = Sink::start(Behaviour::default()).await;
         let mut table = FakeResolver::default();

@@ -129,7 +129,8 @@ async fn a_queue_in_back_off_mode_uses_the_back_off_settings() {
 #[actix_rt::test]
 async fn a_source_address_that_is_blocked_is_not_used_again() {
     let sink = greeting("421 4.7.0 your address is blocked").await;
-    let rest = "backoff-upon-all-sources-disabled yes\n backoff-retry-after 5h";
+    let rest = "backoff-upon-all-sources-disabled yes\n backoff-retry-after 5h\n \
+        backoff-to-normal-after never\n reenable-source-ip-after never";
     let site = site("/blocked/ disable-source-ip", &[&sink], rest);
     site.queue.submit(testing::Message { vmta: "two", ..to(&["a@x.example"]) });
     queue_rows(&site, 1).await;

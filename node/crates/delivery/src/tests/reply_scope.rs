@@ -174,7 +174,8 @@ async fn a_5xx_throttle_defers_only_in_a_queue_that_reacts_to_causes() {
         (site(&[&sink], ""), [0, 1, 0]),
         (site(&[&sink], "adaptive-shaping no"), [0, 1, 0]),
         (Harness::start(&domain("x.example", &sink, "adaptive-shaping yes")), [0, 1, 0]),
-        (Harness::start(&domain("x.example", &sink, "")), [0, 0, 1]),
+        (Harness::start(&domain("x.example", &sink, "")), [0, 1, 0]),
+        (Harness::start(&(domain("x.example", &sink, "") + "provider-rules no\n")), [0, 0, 1]),
     ] {
         site.queue.submit(Message::default());
         assert_eq!(counts(&site, 1).await, expected);

@@ -255,7 +255,11 @@ async fn an_unreachable_domain_does_not_block_the_others() {
 async fn a_permanent_refusal_for_one_domain_does_not_bounce_other_domains() {
     let first_greetings = &["554 5.7.1 not for you"];
     let sink = Sink::start(Behaviour { first_greetings, ..Behaviour::default() }).await;
-    let site = Harness::start(&sink, FakePolicies::default(), "max-smtp-out 1");
+    let site = Harness::start(
+        &sink,
+        FakePolicies::default(),
+        "max-smtp-out 1\n bounce-upon-5xx-greeting yes",
+    );
     // Pause the rollup's queue until both recipients have moved into it.
     let paused_queues = vec!["mail.rollup/*".to_owned()];
     site.queue.pause_rules.send_replace(PauseRules::of_patterns(paused_queues, Vec::new()));

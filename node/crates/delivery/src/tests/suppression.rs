@@ -128,7 +128,8 @@ async fn only_hard_bounces_are_learned_and_only_where_the_option_is_on() {
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
     let quiet = domain("y.example", &sink, "disable-acct-records b");
     let sections = domain("x.example", &sink, "") + &quiet;
-    let site = Harness::start(&format!("suppress-hard-bounces yes\n{sections}"));
+    let site =
+        Harness::start(&format!("suppress-hard-bounces yes\nhold-failing-mail no\n{sections}"));
     site.queue.lists.add_tenant("off", false);
     site.delivery.shared.content.signer.insert_tenant("acme");
     let all = ["gone@x.example", "full@x.example", "spam@x.example", "a@x.example"];

@@ -324,12 +324,12 @@ async fn unusable_tlsa_records_still_require_encryption() {
 }
 
 #[actix_rt::test]
-async fn dane_and_mta_sts_are_ignored_unless_enabled() {
+async fn mta_sts_can_be_turned_off_and_dane_needs_name_servers_with_signatures() {
     let identity = Identity::new();
     let sink = Sink::start(Behaviour::default()).await;
     let table = table(&sink, Ok(identity.record(true)));
     let enforce = policy(mta_sts::Mode::Enforce, "other.example");
-    let site = Harness::start(&sink, table, enforce, "use-starttls yes");
+    let site = Harness::start(&sink, table, enforce, "use-mta-sts no");
     let row = site.delivered(RequireTls::Unasked).await;
     assert_eq!(policy_and_result(&row), ("may", "Clear (not offered)"));
     assert_eq!(site.failure(), ResultType::StarttlsNotSupported);

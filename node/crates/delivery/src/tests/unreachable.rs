@@ -112,7 +112,7 @@ async fn all_hosts_are_tried_before_the_queue_is_deferred() {
 async fn a_5xx_greeting_bounces_all_queued_messages() {
     let behaviour = Behaviour { greeting: "554 5.7.1 go away", ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
-    let site = route_faults::by_mx(&sink, "");
+    let site = route_faults::by_mx(&sink, "bounce-upon-5xx-greeting yes");
     for _ in 0..3 {
         site.queue.submit(Message::default());
     }

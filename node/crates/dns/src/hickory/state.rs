@@ -72,7 +72,7 @@ pub(super) fn system(
 pub(super) struct Settings {
     name_servers: Vec<SocketAddr>,
     udp_bytes: Option<u16>,
-    anchors: Option<Anchors>,
+    pub(super) anchors: Option<Anchors>,
     /// The contents of [`FILES`].
     files: [Vec<u8>; 2],
 }

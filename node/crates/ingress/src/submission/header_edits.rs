@@ -1,8 +1,8 @@
 //! Decides which header fields a message loses on receipt, and which fields replace them.
 
-use convoy_config::settings::{AddDate, SourceSettings};
+use convoy_config::settings::{AddDate, DeliveryType, SourceSettings};
 use convoy_message::headers::Headers;
-use convoy_message::hops;
+use convoy_message::{Envelope, Recipient, RecordType, hops};
 use convoy_smtp::server::Incoming;
 
 use super::header_options::has_value;
@@ -72,6 +72,41 @@ pub(super) fn amend(section: Vec<u8>, changes: &Amendments, source: &SourceSetti
 }
 
 impl Reception<'_> {
+    /// Removes the control fields that the source does not process, unless something may use them:
+    /// a smart host or a program, an accounting file, or a signature.
+    pub(super) fn without_unprocessed(
+        &self,
+        section: Vec<u8>,
+        source: &SourceSettings,
+        envelope: &Envelope,
+    ) -> Vec<u8> {
+        let headers = Headers::parse(&section);
+        let is_used = |name: &str| {
+            let recorded =
+                RecordType::ALL.iter().flat_map(|it| self.config.accounting_headers(*it));
+            recorded.chain(&source.jobid_header).any(|it| it.eq_ignore_ascii_case(name))
+                || headers.all("dkim-signature").any(|it| it.to_ascii_lowercase().contains(name))
+        };
+        let fields = [
+            ("x-virtual-mta", source.retain_x_virtual_mta),
+            ("x-job", source.retain_x_job),
+            ("x-envid", false),
+        ];
+        let unused = fields.into_iter().filter(|(name, is_retained)| {
+            !is_retained && headers.count(name) > 0 && !is_used(name)
+        });
+        let unused: Vec<_> = unused.map(|(name, _)| name).collect();
+        let is_relayed = |it: &Recipient| {
+            let settings = self.config.queue(&it.queue.domain, &it.queue.vmta);
+            !settings.smtp_hosts.is_empty()
+                || !matches!(settings.delivery_type, DeliveryType::Smtp | DeliveryType::Aside)
+        };
+        if unused.is_empty() || envelope.recipients.iter().any(is_relayed) {
+            return section;
+        }
+        [&headers.without(&unused), &section[headers.section().len()..]].concat()
+    }
+
     /// The field for the hops whose `Received` fields the source removes or omits. An omission
     /// alone counts only if the message may be in a loop in which no server adds such a field.
     pub(super) fn hop_count(&self, incoming: &Incoming, headers: &Headers<'_>) -> String {

@@ -82,7 +82,7 @@ fn verify_report(cluster: &Cluster, config: &Config, records: &mut [Record]) {
     let is_recent = |at| Timestamp::now().since(Timestamp(at)) <= REPORT_LIFETIME;
     let sent = sent.filter(|sent| is_recent(sent.at) && !is_of_former_tenant(cluster, sent));
     let Some(sent) = sent else { return };
-    let options = cluster.learning(config.learning.defaults, &sent.tenant);
+    let options = cluster.learning(config.learning.options(&sent.tenant), &sent.tenant);
     let mut has_learned = false;
     for row in records.iter_mut().filter(|row| row.report.is_some()) {
         if row.rcpt.is_empty() {

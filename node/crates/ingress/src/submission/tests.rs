@@ -309,7 +309,7 @@ fn control_headers_are_applied_and_removed() {
     assert_eq!(envelope.recipients[0].queue.to_string(), "d.example/one");
 
     let off = case("add-received-header no").accept(&["c@d.example"], text);
-    assert_eq!(off.body, text);
+    assert_eq!(off.body, text[text.find("Secret").unwrap()..]);
     assert_eq!((off.envelope.job, off.envelope.envid.as_deref()), (None, Some("env1")));
     assert_eq!(off.envelope.recipients[0].queue.vmta, "{default}");
 

@@ -233,7 +233,8 @@ impl WarmUp {
         // domains that share a queue). Otherwise a domain in a rollup would get its own quota in
         // addition to the rollup's.
         let QueueName { domain, vmta } = choice.queue;
-        if !choice.mx_cache.is_settled(choice.config, domain, vmta) {
+        if choice.config.names_rollups() && !choice.mx_cache.is_settled(choice.config, domain, vmta)
+        {
             return chosen;
         }
         let first = self.quota.lock().next_cold_index(choice.queue, cold.len());

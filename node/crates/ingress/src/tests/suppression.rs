@@ -82,7 +82,8 @@ fn a_suppressed_recipient_is_accepted_into_a_pseudo_queue() {
 #[test]
 fn only_reports_with_a_valid_token_are_learned_from() {
     system(async {
-        let options = "suppress-hard-bounces yes\nsuppress-complaints yes\nhistory no\n";
+        let options = "suppress-hard-bounces yes\nsuppress-complaints yes\nhistory no\n\
+            hold-failing-mail no\n";
         let (site, lists) = start(&format!("{LISTENER}{options}{PROCESSORS}"));
         lists.add_tenant("off", false);
         let (valid, gone) = (token(Purpose::Report, "acme"), "550 no such user");

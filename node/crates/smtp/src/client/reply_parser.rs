@@ -8,6 +8,10 @@ use convoy_message::reply_urls;
 
 use crate::reply::Enhanced;
 
+/// How servers say that commands are out of order.
+const SEQUENCE_PHRASES: &str = "bad sequence|out of sequence|command sequence|sequence of command|\
+    out of order|nested mail|need mail|need rcpt|mail first|rcpt first|mail command first|\
+    sender already|already specified|transaction already|already in a trans|must precede";
 /// How many bytes of one reply line are kept. RFC 5321 4.5.3.1.5 allows 512, but some real servers
 /// send more.
 const KEPT_LINE_BYTES: usize = 4096;
@@ -33,6 +37,15 @@ pub struct RemoteReply {
 }
 
 impl RemoteReply {
+    /// Whether a negative reply says that commands were out of order. Servers also use its code, 503,
+    /// to ask for a login or for TLS, and to refuse an address.
+    pub(super) fn is_about_sequence(&self) -> bool {
+        let text = self.lines.join(" ").to_ascii_lowercase();
+        let says = |phrases: &str| phrases.split('|').any(|phrase| text.contains(phrase));
+        let names_address = self.enhanced.is_some_and(|it| matches!(it.1, 1 | 2));
+        (self.code == 503 && !names_address || says(SEQUENCE_PHRASES)) && !says("auth|relay|tls")
+    }
+
     /// Reads a reply from a log, in which its lines are joined. Each line may still have its code.
     #[must_use]
     pub fn from_log(text: &str) -> Option<Self> {

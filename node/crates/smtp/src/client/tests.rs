@@ -7,6 +7,7 @@ use convoy_message::esmtp_params::{BodyType, Notify, Ret};
 
 use super::*;
 
+mod generated_servers;
 mod sloppy_servers;
 
 fn profile() -> SmtpClientOptions {
@@ -235,7 +236,7 @@ fn rejections_are_discarded_when_replies_are_out_of_sync() {
     script.client.finish(script.now);
     assert!(script.client.follow(script.now, transaction(&["c@x.example"], "two\r\n")));
     script.raw("554 5.7.1 spam\r\n554 5.7.1 spam\r\n250 ok\r\n250 ok\r\n354 go\r\n");
-    let lost = Failure::Unexpected { phase: Phase::Data, answer: reply("250 ok") };
+    let lost = Failure::Unexpected { phase: Phase::Mail, answer: reply("554 5.7.1 spam") };
     script.emits(&[
         Event::Done(vec![refused(Phase::End, "554 5.7.1 spam")]),
         Event::Next,
@@ -265,7 +266,7 @@ fn an_empty_message_is_sent_if_data_is_accepted_without_recipients() {
 }
 
 #[test]
-fn a_rejected_sender_fails_all_recipients_and_needs_no_reset() {
+fn a_rejected_sender_fails_all_recipients_and_is_reset() {
     let mut script = Script::ready(profile(), "PIPELINING");
     script.send(transaction(&["b@x.example", "c@x.example"], "hello\r\n"));
     script.raw("550 5.7.1 no\r\n503 order\r\n503 order\r\n503 order\r\n");
@@ -273,7 +274,7 @@ fn a_rejected_sender_fails_all_recipients_and_needs_no_reset() {
     script.emits(&[Event::Done(vec![no.clone(), no]), Event::Ready]);
     script.drain_output();
     script.send(transaction(&["d@x.example"], "hello\r\n"));
-    script.sends("MAIL FROM:<a@client.example>\r\nRCPT TO:<d@x.example>\r\nDATA\r\n");
+    script.sends("RSET\r\nMAIL FROM:<a@client.example>\r\nRCPT TO:<d@x.example>\r\nDATA\r\n");
 }
 
 #[test]

@@ -127,11 +127,8 @@ pub(super) enum Next {
     Body,
     /// Send the end-of-data marker alone, because no recipient was accepted.
     EmptyEnd,
-    /// The transaction is over.
-    Done {
-        /// Whether the server still has a transaction open, so that RSET is needed.
-        needs_reset: bool,
-    },
+    /// The transaction is over without a message.
+    Done,
     /// The session has failed.
     Failed(Failure),
 }
@@ -157,6 +154,8 @@ pub(super) struct ActiveTransaction {
     unsent: VecDeque<Step>,
     awaited: VecDeque<Step>,
     mail_refusal: Option<RemoteReply>,
+    /// Whether MAIL was sent before the previous message was refused, and so without RSET.
+    pub(super) lacks_reset: bool,
 }
 
 impl ActiveTransaction {
@@ -199,6 +198,7 @@ impl ActiveTransaction {
             unsent,
             awaited: VecDeque::new(),
             mail_refusal: None,
+            lacks_reset: false,
             transaction,
         }
     }
@@ -252,7 +252,13 @@ impl ActiveTransaction {
         };
         let good = if step == Step::Data { answer.code / 100 == 3 } else { answer.is_positive() };
         let refused = answer.is_transient() || answer.is_permanent();
-        let makes_sense = good || (refused && step != Step::Reset);
+        let may_refuse = match step {
+            Step::Reset => false,
+            // The previous transaction may be open, and would take the commands that follow.
+            Step::Mail => !self.lacks_reset && !answer.is_about_sequence(),
+            Step::Rcpt(_) | Step::Data | Step::EmptyEnd => true,
+        };
+        let makes_sense = good || (refused && may_refuse);
         if !makes_sense {
             return Next::Failed(Failure::Unexpected { phase: step.phase(), answer });
         }
@@ -261,11 +267,8 @@ impl ActiveTransaction {
             Step::Mail => self.mail_refusal = refused.then_some(answer),
             Step::Rcpt(i) => self.on_rcpt_reply(i, refused, answer),
             Step::Data if good => return self.data_accepted(),
-            Step::Data => self.decide_accepted(|| RcptResult::Refused {
-                phase: Phase::Data,
-                answer: answer.clone(),
-            }),
-            Step::EmptyEnd => return Next::Done { needs_reset: false },
+            Step::Data => self.decide_accepted(|| refusal(Phase::Data, answer.clone())),
+            Step::EmptyEnd => return Next::Done,
         }
         self.next()
     }
@@ -277,7 +280,7 @@ impl ActiveTransaction {
             return;
         }
         self.rcpt_states[i] = if refused {
-            RcptState::Decided(RcptResult::Refused { phase: Phase::Rcpt, answer })
+            RcptState::Decided(refusal(Phase::Rcpt, answer))
         } else {
             RcptState::Accepted
         };
@@ -286,6 +289,11 @@ impl ActiveTransaction {
     fn data_accepted(&mut self) -> Next {
         if self.any_accepted() {
             return Next::Body;
+        }
+        // A dot would end an earlier transaction with an empty message.
+        if self.mail_refusal.is_some() {
+            let cause = "DATA was accepted after a refused MAIL".to_owned();
+            return Next::Failed(Failure::Closed { phase: Phase::Data, cause });
         }
         // The server expects message data even though no recipient was accepted (RFC 2920 3.1).
         self.awaited.push_back(Step::EmptyEnd);
@@ -297,12 +305,12 @@ impl ActiveTransaction {
             return Next::Wait;
         }
         if self.mail_refusal.is_some() {
-            return Next::Done { needs_reset: false };
+            return Next::Done;
         }
         let rcpt_to_come = self.unsent.iter().any(|s| matches!(s, Step::Mail | Step::Rcpt(_)));
         match (rcpt_to_come, self.any_accepted(), self.unsent.is_empty()) {
             (true, _, _) | (false, true, false) => Next::Send,
-            (false, false, _) => Next::Done { needs_reset: true },
+            (false, false, _) => Next::Done,
             (false, true, true) => Next::Body,
         }
     }
@@ -344,13 +352,14 @@ impl ActiveTransaction {
     /// Applies the reply to the end of the message to all accepted recipients, and returns the
     /// results.
     pub(super) fn on_final_reply(mut self, answer: &RemoteReply) -> Vec<RcptResult> {
-        self.decide_accepted(|| {
-            let answer = answer.clone();
-            if answer.is_positive() {
-                RcptResult::Accepted(answer)
-            } else {
+        let by_bdat = self.by_bdat;
+        self.decide_accepted(|| match answer.clone() {
+            answer if answer.is_positive() => RcptResult::Accepted(answer),
+            // The caller then defers the message, and sends it with DATA the next time.
+            answer if by_bdat && answer.code == 503 => {
                 RcptResult::Refused { phase: Phase::End, answer }
             }
+            answer => refusal(Phase::End, answer),
         });
         self.into_results()
     }
@@ -396,6 +405,14 @@ impl ActiveTransaction {
                 *state = RcptState::Pending;
             }
         }
+    }
+}
+
+/// The result of a negative reply. One about the order of our commands says nothing about the mail.
+fn refusal(phase: Phase, answer: RemoteReply) -> RcptResult {
+    match answer.is_about_sequence() {
+        true => RcptResult::Broken(Failure::Unexpected { phase, answer }),
+        false => RcptResult::Refused { phase, answer },
     }
 }
 

@@ -35,6 +35,11 @@ pub type LanePage = (Vec<Due>, Option<Timestamp>);
 
 /// The interface through which delivery fetches due recipients and records results.
 pub trait DeliverySource: Send + Sync + 'static {
+    /// Whether this node is cut off from the leader of the meta group, and so may lack a change.
+    fn misses_metadata(&self) -> bool {
+        false
+    }
+
     /// Partitions that this node leads now, with their terms.
     fn led(&self) -> Vec<(GroupId, u64)>;
 

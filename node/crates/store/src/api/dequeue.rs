@@ -240,6 +240,14 @@ impl DeliverySource for Queue {
         !self.index.is_retired(group) && self.may_send(group, term)
     }
 
+    fn misses_metadata(&self) -> bool {
+        // Longer than the election of a new leader.
+        const SILENCE: std::time::Duration = std::time::Duration::from_secs(10);
+        let leader = self.leader_of(GroupId::META).filter(|leader| *leader != self.node);
+        let replica = leader.zip(self.groups.get(&GroupId::META));
+        replica.is_some_and(|(_, it)| !it.figures().heard.values().any(|since| *since < SILENCE))
+    }
+
     fn is_responsible(&self, group: GroupId, term: u64) -> bool {
         self.index.term(group) == Some(term)
     }

@@ -155,6 +155,8 @@ mod tests {
         ] {
             let found = changed([""; 3], new);
             let found: Vec<_> = found.iter().map(|it| (it.name.as_str(), it.recipients)).collect();
+            // A route also ends the default of DANE.
+            let found: Vec<_> = found.into_iter().filter(|it| it.0 != "use-dane").collect();
             assert_eq!(found, [(name, recipients)]);
         }
         let unused = "<domain d.test>\nmax-smtp-out 1\n</domain>";

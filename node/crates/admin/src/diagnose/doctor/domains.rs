@@ -334,7 +334,8 @@ mod tests {
             (both.as_str(), "", false, false),
         ] {
             let text = format!(
-                "<virtual-mta one>\n{one}</virtual-mta>\n<virtual-mta two>\n{two}</virtual-mta>\n"
+                "<domain *>\ndkim-sign no\n</domain>\n\
+                 <virtual-mta one>\n{one}</virtual-mta>\n<virtual-mta two>\n{two}</virtual-mta>\n"
             );
             let (config, vmtas) = (Config::from_text(&text).unwrap(), ["one".into(), "two".into()]);
             let found =

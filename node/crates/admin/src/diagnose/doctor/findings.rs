@@ -26,18 +26,14 @@ pub(super) enum Check {
     Fsync,
     Clock,
     Redundancy,
-    ReplyPatterns,
-    Delays,
     Waves,
-    Headers,
     Monitoring,
     Webhooks,
-    Tenants,
     Configuration,
 }
 
 /// The names of the checks, in the order of [`Check`] and of the reply.
-const NAMES: [&str; 22] = [
+const NAMES: [&str; 18] = [
     "node",
     "host-name",
     "reverse-dns",
@@ -52,13 +48,9 @@ const NAMES: [&str; 22] = [
     "fsync",
     "clock",
     "redundancy",
-    "reply-patterns",
-    "delays",
     "waves",
-    "headers",
     "monitoring",
     "webhooks",
-    "tenants",
     "configuration",
 ];
 

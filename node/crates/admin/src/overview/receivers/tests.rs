@@ -44,7 +44,7 @@ fn pauses_waves_and_small_dead_domains_are_not_blamed_on_a_provider_or_address()
         ("a.test", Trouble::Wave, 500, 9, ""),
     ] {
         let sources = vec![
-            SourceOutcomes { delivered: 1, ..SourceOutcomes::default() },
+            SourceOutcomes { delivered: 3, ..SourceOutcomes::default() },
             SourceOutcomes { address: "::1".into(), deferred, ..SourceOutcomes::default() },
         ];
         let name = name.to_owned();

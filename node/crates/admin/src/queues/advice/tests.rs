@@ -8,7 +8,7 @@ const REPLIES: &str = include_str!("replies.txt");
 const NOW: Timestamp = Timestamp(100_000_000);
 
 fn advice(row: QueueRow, others: &[TimedReply]) -> Option<Advice> {
-    let config = Config::from_text("").unwrap();
+    let config = Config::from_text("<domain *>\nadaptive-shaping no\n</domain>\n").unwrap();
     advise(&config, &QueueRow { name: "a.example/v".into(), ..row }, others, NOW)
 }
 

@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn only_replies_that_need_attention_count() {
         let config =
-            Config::from_text("<domain shaped.test>\nadaptive-shaping yes\n</domain>\n").unwrap();
+            Config::from_text("<domain other.test>\nadaptive-shaping no\n</domain>\n").unwrap();
         for (domain, reply, expected) in [
             ("shaped.test", "451 4.3.0 Temporary local problem", 3),
             ("shaped.test", "", 3),

@@ -2,9 +2,8 @@
 //! copy. Their users did not write them, and some react more widely than their replies warrant.
 
 /// What to do about a harmful pattern.
-pub const REPLACE_PROVIDERS_FILE: &str = "when all nodes run this release, replace the file \
-     `providers` with this release's, whose `cause` lines also recognise more blocks; see \
-     docs/how-to/upgrade.md";
+pub(crate) const REPLACE_PROVIDERS_FILE: &str = "when all nodes run this release, delete the file \
+     `providers`, which the built-in rules replace; see docs/how-to/upgrade.md";
 
 /// Each pattern, and its harm if it has one.
 const PATTERNS: [(&str, Option<&str>); 23] = [

@@ -46,9 +46,9 @@ pub(super) const TABLE: &[Directive] = &[
              case-insensitive.",
         ),
     Directive::new("retry-from-other-node", GLOBAL, BOOLEAN)
-        .default("no")
+        .default("yes")
         .since("convoy 0.5")
-        .example("retry-from-other-node yes")
+        .example("retry-from-other-node no")
         .doc(
             "In a cluster, try mail from one other node after a reply that refuses the connection \
              or the source address. The mail stays within the source addresses of its virtual MTA \
@@ -56,16 +56,27 @@ pub(super) const TABLE: &[Directive] = &[
              message never change the address. After a failure without a reply, another node is \
              tried regardless of this directive.",
         ),
+    Directive::new("provider-rules", GLOBAL, BOOLEAN)
+        .default("yes")
+        .since("convoy 0.7")
+        .example("provider-rules no")
+        .doc(
+            "Apply the built-in rules for receivers, below all settings of the configuration. \
+             The domains of each large provider share a queue, which has that provider's limits. \
+             At any receiver, a 5xx reply about a limit defers the mail. A block defers it too, \
+             and disables the source address for that queue until reenable-source-ip-after.",
+        ),
     Directive::new("hold-failing-mail", GLOBAL, BOOLEAN)
-        .default("no")
+        .default("yes")
         .since("convoy 0.6")
-        .example("hold-failing-mail yes")
+        .example("hold-failing-mail no")
         .doc(
             "When mail that works elsewhere, or has worked before, starts to fail, hold the \
              narrowest group that explains it: a node, a source address, a server, a recipient \
              domain, a route, a sender domain, or a tenant's or job's mail to one receiver. A \
              suppression for a bounce expires after a week unless a second observation confirms \
-             it. This includes hold-refusal-waves.",
+             it. This includes hold-refusal-waves, so the default is no if that directive is set \
+             to no.",
         ),
     Directive::new("hold-refusal-waves", GLOBAL, BOOLEAN)
         .default("no")

@@ -13,12 +13,14 @@ pub(super) const FIRST: &[Directive] = &[
             Kind::Choice(&["yes", "no", "true", "false", "if-x-dkim-options-present"]),
         )],
     )
-    .default("no")
+    .default("yes")
     .example("dkim-sign yes")
     .doc(
-        "Sign mail to this domain with DKIM, using the first domain-key that matches the signing \
-         identity (see dkim-identity). If set to \"if-x-dkim-options-present\", Convoy signs only \
-         messages that have an X-DKIM-Options header.",
+        "Sign mail to this domain with DKIM, using the first key that matches the signing \
+         identity (see dkim-identity). If this directive is not set, mail that no key matches is \
+         simply sent unsigned. If it is set to yes, such mail is also logged and counted, and \
+         dkim-hold-unsigned applies to it. If set to \"if-x-dkim-options-present\", Convoy signs \
+         only messages that have an X-DKIM-Options header.",
     ),
     Directive::new(
         "dkim-algorithm",
@@ -54,6 +56,7 @@ pub(super) const FIRST: &[Directive] = &[
              and related headers, and Feedback-ID.",
         ),
     Directive::new("dkim-disallow-adding-headers", DOMAIN, LIST)
+        .default("From,Subject")
         .since("5.0")
         .example("dkim-disallow-adding-headers Subject,To")
         .doc(

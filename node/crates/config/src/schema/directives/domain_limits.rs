@@ -170,15 +170,15 @@ pub(super) const TABLE: &[Directive] = &[
              the next host, is not delayed.",
         ),
     Directive::new("adaptive-shaping", DOMAIN, BOOLEAN)
-        .default("no")
+        .default("yes")
         .since("convoy 0.2")
-        .example("adaptive-shaping yes")
+        .example("adaptive-shaping no")
         .doc(
             "Find the message rate and the number of connections that the provider accepts from \
              each source address: cut them after throttling replies, and raise them slowly. The \
              configured limits still apply. A 4xx reply that matches mode=backoff counts as \
-             throttling and does not start backoff mode, unless backoff-reroute-to-virtual-mta is \
-             set.",
+             throttling. If this directive is not set, that reply also starts backoff mode. If it \
+             is set to yes, it does so only with backoff-reroute-to-virtual-mta.",
         ),
     Directive::new("adaptive-interval", DOMAIN, TIME)
         .default("1m")
@@ -234,9 +234,9 @@ pub(super) const TABLE: &[Directive] = &[
          time. The command \"mtactl show warmup\" shows the progress.",
     ),
     Directive::new("hold-warm-up-when-throttled", DOMAIN, BOOLEAN)
-        .default("no")
+        .default("yes")
         .since("convoy 0.3")
-        .example("hold-warm-up-when-throttled yes")
+        .example("hold-warm-up-when-throttled no")
         .doc(
             "Do not raise the quota of max-cold-virtual-mta-msg after a day on which this domain's \
              servers throttled or blocked the address of the cold virtual MTA. Set it for the same \

@@ -27,21 +27,25 @@ pub(super) const TABLE: &[Directive] = &[
         .example("retry-after-dns-error 1m")
         .doc("How long the queue waits after the domain's DNS records could not be looked up."),
     Directive::new("retry-after-greylisting", DOMAIN, TIMES)
+        .default("3s,1m,5m")
         .since("convoy 0.6")
-        .example("retry-after-greylisting 3s,1m,5m")
+        .example("retry-after-greylisting 1m,5m")
         .doc(
             "When to retry greylisted mail, counted from its first attempt. Convoy learns each \
              server's delay, and then skips the times that are too early for it. A retry is never \
-             later than retry-after would make it. If not set, only retry-after applies.",
+             later than retry-after would make it. With an empty string, only retry-after \
+             applies. The default is not used if retry-recipients-after is set.",
         ),
     Directive::new("retry-after-throttling", DOMAIN, TIMES)
+        .default("30s,1m,2m,5m")
         .since("convoy 0.6")
-        .example("retry-after-throttling 30s,1m,2m,5m")
+        .example("retry-after-throttling 1m,5m")
         .doc(
             "How long a recipient waits after its first, second and further attempts if the reply \
              was throttling and adaptive-shaping sets the pace. A retry is never later than \
-             retry-after would make it. After the last value, in backoff mode, or if not set, only \
-             retry-after applies.",
+             retry-after would make it. After the last value, in backoff mode, or with an empty \
+             string, only retry-after applies. The default is not used if retry-recipients-after \
+             is set.",
         ),
     Directive::new("retry-upon-new-mail", DOMAIN, BOOLEAN)
         .default("no")
@@ -79,8 +83,8 @@ pub(super) const TABLE: &[Directive] = &[
          is set, or on a domain that queue-to or relay-domain names.",
     ),
     Directive::new("bounce-upon-5xx-greeting", DOMAIN, BOOLEAN)
-        .default("yes")
-        .example("bounce-upon-5xx-greeting no")
+        .default("no")
+        .example("bounce-upon-5xx-greeting yes")
         .doc(
             "Bounce the queue's due mail when every MX host that was tried greets with a 5xx \
              reply, no host is being skipped after a temporary failure, and no other connection of \
@@ -105,8 +109,9 @@ pub(super) const TABLE: &[Directive] = &[
         .default("yes")
         .example("smtp-553-means-invalid-mailbox yes")
         .doc(
-            "Treat a 553 reply to RCPT that has no enhanced status code as a nonexistent \
-             mailbox, status 5.1.1.",
+            "Treat a 553 reply to RCPT that has no enhanced status code as a nonexistent mailbox, \
+             status 5.1.1. If this directive is not set, a reply that names another cause, such \
+             as the sender or relaying, does not get that status.",
         ),
     Directive::new("smtp-421-means-mx-unavailable", DOMAIN, BOOLEAN)
         .default("no")
@@ -171,7 +176,7 @@ pub(super) const TABLE: &[Directive] = &[
 pub(super) const BACKOFF: &[Directive] = &[
     Directive::new("smtp-pattern-list", DOMAIN, NAME).example("smtp-pattern-list backoff").doc(
         "Name of the <smtp-pattern-list> section that is applied to the replies of the \
-             domain's servers.",
+             domain's servers. If none of its lines matches, provider-rules applies.",
     ),
     Directive::new("backoff-retry-after", DOMAIN, TIMES)
         .default("1h")
@@ -182,8 +187,8 @@ pub(super) const BACKOFF: &[Directive] = &[
          empty string clears an inherited list.",
     ),
     Directive::new("backoff-to-normal-after", DOMAIN, TIME_OR_NEVER)
-        .default("never")
-        .example("backoff-to-normal-after 1h")
+        .default("1h")
+        .example("backoff-to-normal-after 2h")
         .doc("Return to normal mode after this time in backoff mode."),
     Directive::new("backoff-to-normal-after-delivery", DOMAIN, BOOLEAN)
         .default("no")
@@ -214,8 +219,11 @@ pub(super) const BACKOFF: &[Directive] = &[
              or enabled again.",
         ),
     Directive::new("reenable-source-ip-after", DOMAIN, TIME_OR_NEVER)
-        .default("never")
+        .default("30m")
         .since("5.0")
         .example("reenable-source-ip-after 4h")
-        .doc("Enable a source address again this long after a reply pattern disabled it."),
+        .doc(
+            "Enable a source address again this long after a reply disabled it. With \"never\", \
+             an address that the built-in rules have disabled still returns after 30 minutes.",
+        ),
 ];

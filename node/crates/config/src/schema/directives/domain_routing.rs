@@ -77,7 +77,7 @@ pub(super) const ROUTE: &[Directive] = &[
 /// How long to wait for the receiving server.
 pub(super) const TIMEOUTS: &[Directive] = &[
     Directive::new("connect-timeout", DOMAIN, TIME)
-        .default("2m")
+        .default("20s")
         .example("connect-timeout 30s")
         .doc(
             "How long to wait for a TCP connection to one address. After 250 ms, the next address \
@@ -122,14 +122,15 @@ pub(super) const PROTOCOL: &[Directive] = &[
              convert-to-7bit is set.",
         ),
     Directive::new("convert-to-7bit", DOMAIN, BOOLEAN)
-        .default("no")
+        .default("yes")
         .since("convoy 0.2")
-        .example("convert-to-7bit yes")
+        .example("convert-to-7bit no")
         .doc(
             "If the server does not offer 8BITMIME, encode the 8-bit parts of a message as \
-             quoted-printable or base64, down to 32 levels of nesting. Header fields and signed or \
-             encrypted multiparts are not converted. Convoy signs the converted message, but DKIM \
-             signatures that the message already had become invalid.",
+             quoted-printable or base64, down to 32 levels of nesting. Header fields and signed \
+             or encrypted multiparts are not converted. Convoy signs the converted message. If \
+             this directive is not set, a message that was submitted with a DKIM or ARC signature \
+             is sent as it is. If it is set to yes, such a signature becomes invalid.",
         ),
     Directive::new("ignore-chunking", DOMAIN, BOOLEAN)
         .default("yes")

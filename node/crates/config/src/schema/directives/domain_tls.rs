@@ -43,23 +43,24 @@ pub(super) const TABLE: &[Directive] = &[
          Convoy logs in.",
     ),
     Directive::new("use-dane", DOMAIN, BOOLEAN)
-        .default("no")
+        .default("yes")
         .since("5.0")
         .example("use-dane yes")
         .doc(
             "Use DANE (RFC 7672): look up the TLSA records of the receiving host with DNSSEC and, \
              if there are any, require TLS, verify the certificate against them and never fall \
-             back to plaintext. Convoy validates DNSSEC responses itself, so the name servers that \
-             it queries must return DNSSEC signatures. A host whose records fail validation is \
-             skipped, and the message is deferred if there is no other host. DANE takes precedence \
-             over use-mta-sts, require-starttls and smtp-tls-ca-file, and has no effect while \
-             use-starttls is off. This directive was on by default in the first release of \
-             PowerMTA 5.0 and off in later ones.",
+             back to plaintext. A host whose records fail validation is skipped, and the message \
+             is deferred if there is no other host. DANE takes precedence over use-mta-sts, \
+             require-starttls and smtp-tls-ca-file, and has no effect while use-starttls is off. \
+             Convoy validates the responses itself, so its name servers must return DNSSEC \
+             signatures. If this directive is not set, DANE is used only while they do, which is \
+             checked once a minute, and not with smtp-hosts or smtp-tls-ca-file. If it is set to \
+             yes, mail waits while they do not.",
         ),
     Directive::new("use-mta-sts", DOMAIN, BOOLEAN)
-        .default("no")
+        .default("yes")
         .since("5.0r5")
-        .example("use-mta-sts yes")
+        .example("use-mta-sts no")
         .doc(
             "Fetch the domain's MTA-STS policy over HTTPS and enforce it. Convoy then delivers \
              only to the hosts that the policy lists, only over TLS, and only if the host's \

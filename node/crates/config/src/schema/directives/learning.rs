@@ -11,8 +11,9 @@ pub(super) const TABLE: &[Directive] = &[
         .example("suppress-hard-bounces yes")
         .doc(
             "Add a recipient to the suppression list of the message's tenant, or to the global \
-             list, if a bounce shows that the mailbox or domain does not exist or is closed. A \
-             tenant can override this directive.",
+             list, if a bounce shows that the mailbox or domain does not exist or is closed. If \
+             this directive is not set, only the mail of tenants adds entries. A tenant can \
+             override it.",
         ),
     Directive::new("suppress-complaints", GLOBAL, BOOLEAN)
         .default("no")
@@ -21,7 +22,8 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "Add a recipient to the suppression list of the message's tenant, or to the global \
              list, if a <feedback-loop-processor> receives a complaint about a message that this \
-             cluster sent. A tenant can override this directive.",
+             cluster sent. If this directive is not set, only the mail of tenants adds entries. A \
+             tenant can override it.",
         ),
     Directive::new("one-click-unsubscribe", GLOBAL, BOOLEAN)
         .default("no")

@@ -38,8 +38,8 @@ pub(super) const IDENTITY: &[Directive] = &[
         .doc(
             "Domain for addresses that have none, such as cron's \"root\", in mail from clients \
              that have always-allow-relaying or have authenticated. It completes the envelope and \
-             the headers From, Sender, Reply-To, To and Cc, before the message is signed. Without \
-             this directive, the envelope is completed with host-name and headers are not changed.",
+             the headers From, Sender, Reply-To, To and Cc, before the message is signed. The \
+             default is host-name.",
         ),
     Directive::new("postmaster", GLOBAL, EMAIL)
         .repeated()

@@ -10,11 +10,12 @@ pub(super) const TABLE: &[Directive] = &[
         .example("max-message-size 50M")
         .doc(
             "Maximum message size. It is advertised with the SIZE extension, and a larger message \
-             is rejected with 552. Regardless of this setting, a message cannot be larger than \
-             max-bytes-in-flight, or than three quarters of max-bytes-in-flight for clients \
-             without always-allow-relaying. If set to 0 or \"unlimited\", only that bound applies. \
-             A number without a unit is in bytes. A message whose header exceeds 1M is also \
-             rejected.",
+             is rejected with 552. If this directive is not set, the maximum is 50M for clients \
+             that neither may relay nor log in. Regardless of this setting, a message cannot be \
+             larger than max-bytes-in-flight, or than three quarters of max-bytes-in-flight for \
+             clients without always-allow-relaying. If set to 0 or \"unlimited\", only that bound \
+             applies. A number without a unit is in bytes. A message whose header exceeds 1M is \
+             also rejected.",
         ),
     Directive::new("max-message-hops", SOURCE, COUNT)
         .default("100")
@@ -63,7 +64,11 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("retain-x-virtual-mta", SOURCE, BOOLEAN)
         .default("no")
         .example("retain-x-virtual-mta no")
-        .doc("Keep the x-virtual-mta header in the message that is sent."),
+        .doc(
+            "Keep the x-virtual-mta header in the message that is sent. Otherwise it is removed \
+             even if it is not processed, unless the message goes to a smart host, a file or a \
+             program, a signature covers the header, or an accounting file records it.",
+        ),
     Directive::new("allow-empty-x-virtual-mta", SOURCE, BOOLEAN)
         .default("no")
         .since("5.0")
@@ -96,10 +101,11 @@ pub(super) const TABLE: &[Directive] = &[
             "Let a message set its job identifier, an accounting field, with an x-job header, \
              and remove that header.",
         ),
-    Directive::new("retain-x-job", SOURCE, BOOLEAN)
-        .default("no")
-        .example("retain-x-job no")
-        .doc("Keep the x-job header in the message that is sent."),
+    Directive::new("retain-x-job", SOURCE, BOOLEAN).default("no").example("retain-x-job no").doc(
+        "Keep the x-job header in the message that is sent. Otherwise it is removed even if \
+             it is not processed, unless the message goes to a smart host, a file or a program, a \
+             signature covers the header, or an accounting file records it.",
+    ),
     Directive::new("jobid-header", SOURCE, WORD).example("jobid-header X-Campaign").doc(
         "Name of a header, other than x-job, whose value becomes the job identifier. An x-job \
              header takes precedence if process-x-job is on. The header named here stays in the \
@@ -115,7 +121,8 @@ pub(super) const TABLE: &[Directive] = &[
         .example("process-x-envid yes")
         .doc(
             "Let a message set its envelope identifier with an x-envid header, and remove that \
-             header. The identifier appears in DSNs and accounting records.",
+             header. The identifier appears in DSNs and accounting records. A header that is not \
+             processed is removed as retain-x-job describes.",
         ),
     Directive::new("process-x-schedule", SOURCE, BOOLEAN)
         .default("no")
@@ -125,7 +132,9 @@ pub(super) const TABLE: &[Directive] = &[
             "Let a message specify with an x-schedule header the time windows in which it may be \
              sent, such as 2030-01-31 08:00:00/2030-01-31 17:30:00, in the node's local time. \
              Commas separate multiple windows. Recipients that are undelivered when the last \
-             window ends are bounced, and bounce-after does not apply. The header is removed.",
+             window ends are bounced, and bounce-after does not apply. The header is removed. The \
+             default is yes for clients that may relay or have logged in, for HTTP and for pickup \
+             files.",
         ),
     Directive::new("retain-x-schedule", SOURCE, BOOLEAN)
         .default("no")
@@ -217,7 +226,8 @@ pub(super) const TABLE: &[Directive] = &[
     .doc(
         "Add a Date header to messages. If set to yes, Convoy adds the header if the message has \
          none, or if it is empty or removed by remove-header. If set to \"override\", Convoy \
-         replaces any Date header.",
+         replaces any Date header. The default is yes for clients that may relay or have logged \
+         in, for HTTP and for pickup files.",
     ),
     Directive::new(
         "date-header-time",
@@ -236,7 +246,8 @@ pub(super) const TABLE: &[Directive] = &[
         .example("add-message-id-header yes")
         .doc(
             "Add a Message-Id header if the message has none, or if it is empty or removed by \
-             remove-header.",
+             remove-header. The default is yes for clients that may relay or have logged in, for \
+             HTTP and for pickup files.",
         ),
     Directive::new("bcc", SOURCE, EMAIL).since("5.0").example("bcc archive@example.com").doc(
         "Add this address as a recipient of each message, unless the address is already a \

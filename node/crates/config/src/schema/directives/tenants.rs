@@ -14,9 +14,9 @@ pub(super) const TABLE: &[Directive] = &[
              (see mtactl tenant create), the mail is rejected with 451.",
         ),
     Directive::new("restrict-tenant-delivery", GLOBAL, BOOLEAN)
-        .default("no")
+        .default("yes")
         .since("convoy 0.4")
-        .example("restrict-tenant-delivery yes")
+        .example("restrict-tenant-delivery no")
         .doc(
             "Defer a tenant's mail with 4.7.1 if an MX record or an address literal leads to an \
              address that is not public, such as a loopback, private or link-local one. This \

@@ -80,7 +80,7 @@ impl Survey<'_> {
         let settings = self.config.rules.domains.view(domain, vmta);
         let queue = Queue { vmta, settings: &settings, config: self.config, facts: self.facts };
         let rule = self.rule;
-        let lines = rule.directives.iter().filter_map(|name| settings.last(name));
+        let lines = rule.directives.iter().filter_map(|name| settings.written(name));
         for line in lines.filter(|line| is_on(line)) {
             let explain = || {
                 let (message, help) = (rule.explain)(&queue, line);

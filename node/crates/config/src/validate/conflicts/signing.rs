@@ -138,7 +138,7 @@ fn signing_vmtas(config: &Config) -> HashSet<&str> {
         let is_signer = |vmta: &&String| {
             let own = levels.vmtas.get(*vmta).and_then(|table| signs(table, name));
             let pool = levels.pool_of.get(*vmta).and_then(|pool| *pools.get(pool)?);
-            own.or(pool).or(global).unwrap_or(false)
+            own.or(pool).or(global).unwrap_or(name == SIGN[0])
         };
         signers.extend(config.vmtas.keys().filter(is_signer).map(String::as_str));
     }

@@ -13,7 +13,7 @@ use crate::syntax::value::Value;
 
 /// Directives of `<source>` that depend on another: the directives, the one that they need, and the
 /// consequence if no source has it.
-const DEPENDENT: [(&[&str], &str, &str); 6] = [
+const DEPENDENT: [(&[&str], &str, &str); 5] = [
     (
         &["reject-spf-check-fail", "reject-spf-check-temperror", "reject-spf-check-permerror"],
         "check-spf-inbound",
@@ -30,7 +30,6 @@ const DEPENDENT: [(&[&str], &str, &str); 6] = [
         "reverse DNS is not checked",
     ),
     (&["check-spf-inbound-max-void-lookups"], "check-spf-inbound", "SPF is not checked"),
-    (&["date-header-time"], "add-date-header", "no Date header is added"),
     (&["trace-dkim-check"], "check-dkim-inbound", "signatures are not checked"),
     (&["allow-empty-x-virtual-mta"], "process-x-virtual-mta", "the header is ignored"),
 ];

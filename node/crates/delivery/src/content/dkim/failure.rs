@@ -27,6 +27,8 @@ pub(crate) enum SigningFailure {
     OperatorAsAuthor(String),
     #[error("this node does not know the tenant {0}")]
     UnknownTenant(String),
+    #[error("this node has lost contact with the cluster's keys")]
+    Outdated,
     #[error("this node cannot open the DKIM key {name}: {cause}")]
     Sealed { name: String, cause: SealError },
     #[error("cannot use the message's x-dkim-key: {0}")]
@@ -43,13 +45,23 @@ impl SigningFailure {
             Self::BadKey(_) => 2,
             Self::Unsignable(SignError::Malformed) => 3,
             Self::Unsignable(SignError::Failed) => 4,
-            Self::Sealed { .. } => 5,
+            Self::Sealed { .. } | Self::Outdated => 5,
             Self::UnknownTenant(_) => 6,
         }
     }
 
     /// Whether the fault is this node's, so that the message waits whatever the settings say.
     pub(crate) const fn is_local(&self) -> bool {
-        matches!(self, Self::Sealed { .. } | Self::UnknownTenant(_))
+        matches!(
+            self,
+            Self::Sealed { .. }
+                | Self::Outdated
+                | Self::UnknownTenant(_)
+                | Self::Unsignable(SignError::Failed)
+        )
+    }
+
+    pub(super) const fn is_lack_of_key(&self) -> bool {
+        matches!(self, Self::NoKey(_) | Self::NoAuthor)
     }
 }

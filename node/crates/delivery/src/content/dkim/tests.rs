@@ -179,7 +179,7 @@ fn a_named_key_and_an_explicit_fallback_put_sender_first() {
         (fallback("second-dkim", "sender-or-from"), "mta", "mta", "sender@mta.example"),
         (fallback("dkim", "from-or-sender"), "mta", "mta", "from@mta.example"),
     ] {
-        let config = with_key(&path, &format!("{lines}\n"));
+        let config = with_key(&path, &format!("dkim-sign no\n{lines}\n"));
         let text = format!("Sender: sender@{sender}.example\r\nFrom: from@{from}.example\r\n\r\n");
         let signatures = sign(&Signer::default(), &config, 1, text.as_bytes(), 0);
         assert_eq!(tag(&signatures.fields, "i").as_deref(), Some(expected), "{lines} {text}");
@@ -216,7 +216,7 @@ fn tls_reports_are_always_signed_without_a_body_limit() {
         end: 1,
     });
     let directory = tempfile::tempdir().unwrap();
-    let config = config(directory.path(), "dkim-add-body-limit yes\n");
+    let config = config(directory.path(), "dkim-sign no\ndkim-add-body-limit yes\n");
     let signer = Signer::default();
     let signatures = sign(&signer, &config, 1, &text, 0);
     assert_eq!(tag(&signatures.fields, "d").as_deref(), Some("mta.example"));

@@ -38,6 +38,9 @@ pub(super) fn find(
     answer: &RemoteReply,
     cause: Cause,
 ) -> Option<Reason> {
+    if route.is_smart_host && answer.is_permanent() && limits_account(route, phase, answer) {
+        return Some(Reason::AccountRefused);
+    }
     let refusal = Refusal::read(phase, answer)?;
     if route.is_smart_host && refusal.retires_login() {
         return Some(Reason::LoginRetired);
@@ -52,6 +55,23 @@ pub(super) fn find(
     // Only an attempt with DATA can tell whether a refusal without a cause is about the message.
     let may_be_bdat = route.uses_bdat && phase == Phase::End && cause == Cause::Unknown;
     of_access(route, &refusal).or_else(|| may_be_bdat.then_some(Reason::BdatRefused))
+}
+
+/// Whether a smart host says that our account or tenant has reached a limit, is paused, or may not
+/// send as this sender yet. The status may well be that of a mailbox, which is then our own.
+fn limits_account(route: Route, phase: Phase, answer: &RemoteReply) -> bool {
+    let (text, words) = (answer.lines.join(" ").to_ascii_lowercase(), words(answer));
+    let says = |phrases: &str| phrases.split('|').any(|phrase| words.contains(phrase));
+    let is_ours = says(" sending | outbound | submission | tenant | your account | you ve ")
+        || route.is_authenticated && phase != Phase::Rcpt && says(" account | plan | credits ");
+    let is_stopped = says(" limit| quota | threshold | exceeded | paused | suspended | throttled ");
+    let is_about_message = says(" size | large| recipient s | mailbox | reach ");
+    // Microsoft 365 names the exception, and Amazon SES the identity.
+    let exceptions = ["quotaexceeded", "sendasdenied", "outboundspam", "bad outbound sender"];
+    is_ours && is_stopped && !is_about_message
+        || route.is_authenticated && exceptions.iter().any(|it| text.contains(it))
+        || route.is_authenticated
+            && says(" not verified | verified sender | not authorized to perform ")
 }
 
 /// The fault of encryption or authentication that a refusal reports, if any.
@@ -355,6 +375,12 @@ mod tests {
         for (phase, reply, is_fault) in [
             (Phase::Mail, "550 5.4.5 Daily user sending limit exceeded", true),
             (Phase::Rcpt, "550 5.7.1 Account disabled", true),
+            (Phase::End, "554 5.2.0 STOREDRV.Exception:SubmissionQuotaExceededException", true),
+            (Phase::End, "554 5.2.252 SendAsDenied; a@x.example not allowed to send as b", true),
+            (Phase::Rcpt, "550 5.7.233 your tenant exceeded its daily limit", true),
+            (Phase::End, "554 Message rejected: Sending paused for this account.", true),
+            (Phase::End, "554 Message rejected: Email address is not verified.", true),
+            (Phase::End, "552 5.2.2 The account that you tried to reach is over quota", false),
             (Phase::End, "554 5.2.0 mailbox disabled", true),
             (Phase::Rcpt, "550 <a@x.example>: account disabled", false),
             (Phase::Rcpt, "550 5.2.1 account disabled", false),

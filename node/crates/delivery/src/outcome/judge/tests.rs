@@ -110,9 +110,9 @@ fn session_failures_map_to_queue_failures() {
         assert_eq!(result.bounces(), bounces, "{failure:?}");
     }
     let greeting = |code, enhanced| Failure::Greeting(answer(code, enhanced));
-    check("", &greeting(554, None), true, (5, 0, 0));
-    check("", &greeting(554, Some((5, 7, 1))), true, (5, 7, 1));
-    check("bounce-upon-5xx-greeting no", &greeting(554, Some((5, 7, 1))), false, (4, 7, 1));
+    check("bounce-upon-5xx-greeting yes", &greeting(554, None), true, (5, 0, 0));
+    check("bounce-upon-5xx-greeting yes", &greeting(554, Some((5, 7, 1))), true, (5, 7, 1));
+    check("", &greeting(554, Some((5, 7, 1))), false, (4, 7, 1));
     check("smtp-hosts relay.example", &greeting(554, Some((5, 7, 1))), false, (4, 7, 1));
     check("", &greeting(450, None), false, (4, 3, 2));
     check("", &Failure::Hello(answer(550, Some((5, 7, 1)))), false, (4, 7, 1));

@@ -73,7 +73,7 @@ fn a_greeting_a_bounced_queue_and_expiry_blame_no_address() {
     let at_rcpt = |code| refused(Phase::Rcpt, code, "No such user");
     let to = ["a@x.example"];
     for found in [
-        rows(&to, &of_connection("", &greeting)),
+        rows(&to, &of_connection("bounce-upon-5xx-greeting yes", &greeting)),
         rows(&to, &at_rcpt(550).because(Reason::QueueBounced)),
         rows(&to, &at_rcpt(450).expired()),
     ] {

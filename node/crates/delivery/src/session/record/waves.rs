@@ -301,7 +301,7 @@ impl Sent<'_> {
             _ => Fault::Receiver,
         };
         let envelope = &self.loaded.stored.envelope;
-        let learns = session.shared.store.learning(config.learning.defaults, envelope).hard_bounces;
+        let learns = session.shared.store.learning(&config, envelope).hard_bounces;
         let address =
             (learns && holds_all && is_outage(fault)).then(|| self.loaded.address(i).to_string());
         Some(Refusal { address: address.unwrap_or_default(), ..self.failure(i, verdict, fault) })

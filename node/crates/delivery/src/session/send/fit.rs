@@ -1,6 +1,7 @@
 //! Fits a message and a connection to each other: a retry may need another source address or host,
 //! and the server may limit recipients and their domains (RFC 9422).
 
+use convoy_base::clock::monotonic;
 use convoy_message::{Outcome, Status};
 use convoy_state::model::{Excerpt, OpenRecipient};
 
@@ -21,11 +22,12 @@ use crate::smtp_connection::SmtpConnection;
 ///
 /// Returns the result of the batch if it must wait for another connection.
 pub(crate) fn keep_within_limits(
+    session: &SessionContext,
     link: &SmtpConnection,
     loaded: &mut LoadedBatch,
 ) -> Result<(), TransferResult> {
-    if !is_within_limits(link, loaded) {
-        let allowed = allowed_recipients(link, loaded);
+    if !is_within_limits(session, link, loaded) {
+        let allowed = allowed_recipients(session, link, loaded);
         if allowed.is_empty() {
             return Err(TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit });
         }
@@ -42,7 +44,7 @@ pub(super) fn is_fit(
 ) -> bool {
     unmet_preference(session, link, loaded).is_none()
         && other_node::failed_on(session, loaded).is_none()
-        && is_within_limits(link, loaded)
+        && is_within_limits(session, link, loaded)
 }
 
 /// Counts a transaction against the server's limits.
@@ -78,22 +80,27 @@ pub(crate) fn unmet_preference(
     (preference != Preference::default()).then_some(preference)
 }
 
-fn max_recipients(link: &SmtpConnection) -> usize {
+fn max_recipients(session: &SessionContext, link: &SmtpConnection) -> usize {
     let advertised = link.driver.client.limits().recipients.map(|most| most as usize);
     let observed = link.scope.preference.and_then(|preference| preference.max_recipients);
-    advertised.into_iter().chain(observed).min().unwrap_or(usize::MAX)
+    let learned = session.memory(|it| it.recipient_limit).filter(|(_, until)| monotonic() < *until);
+    advertised.into_iter().chain(observed).chain(learned.map(|it| it.0)).min().unwrap_or(usize::MAX)
 }
 
-fn is_within_limits(link: &SmtpConnection, loaded: &LoadedBatch) -> bool {
+fn is_within_limits(session: &SessionContext, link: &SmtpConnection, loaded: &LoadedBatch) -> bool {
     let count = loaded.waiting.len();
     match link.driver.client.limits().recipient_domains {
-        None => count <= max_recipients(link),
-        Some(_) => allowed_recipients(link, loaded).len() == count,
+        None => count <= 1 || count <= max_recipients(session, link),
+        Some(_) => allowed_recipients(session, link, loaded).len() == count,
     }
 }
 
 /// The recipients that the next transaction on this connection may have.
-fn allowed_recipients(link: &SmtpConnection, loaded: &LoadedBatch) -> Vec<OpenRecipient> {
+fn allowed_recipients(
+    session: &SessionContext,
+    link: &SmtpConnection,
+    loaded: &LoadedBatch,
+) -> Vec<OpenRecipient> {
     let limit = link.driver.client.limits().recipient_domains;
     let mut new_domains = Vec::new();
     let is_allowed = |waiting: &&OpenRecipient| {
@@ -106,7 +113,7 @@ fn allowed_recipients(link: &SmtpConnection, loaded: &LoadedBatch) -> Vec<OpenRe
         new_domains.extend(has_room.then_some(domain));
         has_room
     };
-    loaded.waiting.iter().filter(is_allowed).take(max_recipients(link)).cloned().collect()
+    loaded.waiting.iter().filter(is_allowed).take(max_recipients(session, link)).cloned().collect()
 }
 
 fn domain(stored: &Excerpt, waiting: &OpenRecipient) -> String {

@@ -51,7 +51,7 @@ impl Purposes {
     /// Returns `None` if there is no purpose, which is quick to find out.
     pub(super) fn of(shared: &SharedContext, envelope: &Envelope) -> Option<Self> {
         let (store, current) = (&shared.store, shared.config.load());
-        let options = store.learning(current.learning.defaults, envelope);
+        let options = store.learning(&current, envelope);
         let sender = envelope.sender.address().filter(|_| envelope.tenant.is_some());
         let needs_reports = sender
             .is_some_and(|it| store.metadata.borrow().directory.is_return_path(it))

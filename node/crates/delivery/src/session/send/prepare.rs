@@ -8,7 +8,9 @@ use bytes::Bytes;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::fair_share::Party;
 use convoy_base::id::QueueName;
+use convoy_config::settings::Sign;
 use convoy_config::{Config, DomainSettings};
+use convoy_message::headers::Headers;
 use convoy_message::transport::{self, Width};
 use convoy_message::{BodyType, RequireTls};
 use convoy_smtp::client::{Rcpt, Transaction};
@@ -18,7 +20,7 @@ use super::no_attempt::{self, Unsendable};
 use super::{alignment, personal, suppression};
 use crate::content::adapt;
 use crate::content::body_cache::{BodyUser, SMALL_BODY_BYTES};
-use crate::content::dkim::Signer;
+use crate::content::dkim::{Signer, SigningFailure};
 use crate::content::workers::{Cost, Job};
 use crate::limits::PreemptStage;
 use crate::messages::{Batch, BatchEnd};
@@ -246,7 +248,11 @@ pub(super) fn signing_job(
     offers_8bit: bool,
     loaded: &LoadedBatch,
 ) -> Option<(Cost, impl FnOnce() -> JobOutput + Send + use<>)> {
-    let converts = !offers_8bit && settings.convert_to_7bit;
+    let is_unsigned = || {
+        let headers = Headers::parse(&loaded.body);
+        headers.count("dkim-signature") + headers.count("arc-message-signature") == 0
+    };
+    let converts = !offers_8bit && settings.convert_to_7bit.unwrap_or_else(is_unsigned);
     let width = if converts { Width::SevenBit } else { Width::EightBit };
     let unfit = Some(loaded.pieces()).filter(|pieces| !adapt::fits(pieces, width));
     let section = loaded.section.as_ref();
@@ -319,6 +325,16 @@ fn apply(
         (offered.smtputf8 || loaded.stored.envelope.smtputf8) && transport::has_utf8_header(start);
     if let Some(reason) = signatures.held {
         return Err(Unsendable::Unsigned(reason));
+    }
+    // A key may exist that this node has not heard of.
+    let envelope = &loaded.stored.envelope;
+    if signatures.fields.is_empty()
+        && session.config.sealing.file.is_some()
+        && envelope.is_trusted
+        && (envelope.tenant.is_some() || session.settings.signatures[0].sign != Sign::Never)
+        && session.shared.store.source.misses_metadata()
+    {
+        return Err(Unsendable::Unsigned(SigningFailure::Outdated));
     }
     watched::sending(session, link, loaded.stored.envelope.id, &signatures);
     signatures.lines().iter().for_each(|it| link.driver.transcript.write(LineKind::Command, it));

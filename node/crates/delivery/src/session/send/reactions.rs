@@ -5,6 +5,9 @@
 //! many at once". Such recipients stay due for the next transaction or connection, instead of
 //! waiting for a retry. The other results are counted for adaptive shaping.
 
+use std::time::Duration;
+
+use convoy_base::clock::monotonic;
 use convoy_config::model::reply_table::{Cause, Scope};
 use convoy_smtp::client::{Failure, Phase, RcptResult};
 
@@ -20,6 +23,8 @@ use crate::smtp_connection::SmtpConnection;
 /// A connection that has worked is closed after this many unexplained deferrals of MAIL in a row,
 /// since it may have reached a limit.
 const REFUSALS_IN_A_ROW_MAX: u32 = 3;
+/// Finding a limit on recipients again costs a few refused messages.
+const RECIPIENT_LIMIT_LIFETIME: Duration = Duration::from_hours(1);
 
 /// The verdict for each recipient. Call this before the transaction is added to `link.transfers`.
 pub(super) fn react(
@@ -36,6 +41,7 @@ pub(super) fn react(
             spare_bystanders(link, transacted, &mut verdicts);
         }
         leave_excess(&mut verdicts);
+        halve_after_excess(session, &mut verdicts);
         obey_stated_limit(link, &mut verdicts);
         for verdict in verdicts.iter_mut().filter(|verdict| verdict.is_at_server_limit) {
             verdict.leave_due();
@@ -79,6 +85,22 @@ fn leave_excess(verdicts: &mut [Verdict]) {
     if !verdicts.iter().all(|verdict| verdict.is_excess) {
         let excess = verdicts.iter_mut().filter(|verdict| verdict.is_excess);
         excess.for_each(|verdict| verdict.effect = Effect::NextTransaction);
+    }
+}
+
+/// Repeats a transaction with half of the recipients if the server has accepted them all, and has
+/// then refused the message for their number.
+fn halve_after_excess(session: &SessionContext, verdicts: &mut [Verdict]) {
+    let is_late = |it: &&mut Verdict| {
+        matches!(it.phase, Phase::Data | Phase::End) && it.reading.cause == Cause::TooManyRecipients
+    };
+    let refused: Vec<_> = verdicts.iter_mut().filter(is_late).collect();
+    if refused.len() > 1 {
+        let limit = (refused.len().div_ceil(2), monotonic() + RECIPIENT_LIMIT_LIFETIME);
+        session.memory(|it| it.recipient_limit = Some(limit));
+        for verdict in refused {
+            (verdict.effect, verdict.node_fault) = (Effect::NextTransaction, None);
+        }
     }
 }
 

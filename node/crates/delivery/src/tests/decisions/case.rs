@@ -55,12 +55,9 @@ host-name mta.example
     </domain>
 </virtual-mta>
 ";
-/// The delivery settings that `mtad init` writes.
-const INIT: &str = concat!(
-    include_str!("../../../../../src/init/domains.conf"),
-    include_str!("../../../../../../deploy/sample/providers"),
-    include_str!("../../../../../src/init/protection.conf"),
-);
+/// The lines that turn the protections off.
+const BARE: &str = "provider-rules no\nhold-failing-mail no\nretry-from-other-node no\n<domain *>\n\
+    adaptive-shaping no\nbounce-upon-5xx-greeting yes\nretry-after-greylisting \"\"\n</domain>\n";
 
 /// The time after which delivery has done all that it does at once.
 const STEP: Duration = Duration::from_millis(1100);
@@ -79,9 +76,7 @@ pub(super) struct Setup {
 
 impl Setup {
     pub(super) fn all() -> [Self; 4] {
-        // Signing needs a thread, for which the paused clock would not wait.
-        let init = INIT.replace("dkim-sign yes", "dkim-sign no");
-        let [none, init] = ["", init.as_str()].map(|settings| {
+        let [none, init] = [BARE, "suppress-hard-bounces yes\n"].map(|settings| {
             let config = Config::from_text(&format!("{OBSERVERS}{settings}"));
             Arc::new(config.unwrap_or_else(|errors| panic!("{errors:#?}")))
         });

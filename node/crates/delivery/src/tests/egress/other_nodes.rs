@@ -58,10 +58,15 @@ impl Site {
     async fn start(text: &str, here: Behaviour, elsewhere: Behaviour) -> Self {
         let (here, elsewhere) = (Sink::start(here).await, Sink::start(elsewhere).await);
         let route = format!(
-            "<domain x.example>\nsmtp-hosts [127.0.0.1]:{}\n</domain>\n",
+            "<domain x.example>\nsmtp-hosts [127.0.0.1]:{}\nadaptive-shaping no\n</domain>\n",
             here.address.port()
         );
-        Self::of(&format!("{text}{route}"), ThreeNodes::default(), here, elsewhere)
+        Self::of(
+            &format!("provider-rules no\nhold-failing-mail no\n{text}{route}"),
+            ThreeNodes::default(),
+            here,
+            elsewhere,
+        )
     }
 
     fn of(text: &str, nodes: ThreeNodes, here: Sink, elsewhere: Sink) -> Self {
@@ -100,7 +105,9 @@ fn faults() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 #[actix_rt::test]
 async fn mail_leaves_another_node_but_after_a_reply_only_if_that_is_enabled() {
-    for ((command, reply), text) in faults().flat_map(|it| [(it, ENABLED), (it, "")]) {
+    for ((command, reply), text) in
+        faults().flat_map(|it| [(it, ENABLED), (it, "retry-from-other-node no\n")])
+    {
         let site = Site::start(text, failing(command, reply), Behaviour::default()).await;
         let (kind, case) = (site.send(Message::default()).await, (command, reply, text));
         if reply.is_empty() || text == ENABLED {

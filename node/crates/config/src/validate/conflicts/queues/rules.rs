@@ -86,7 +86,7 @@ impl Queue<'_> {
     }
 }
 
-pub(super) static RULES: [Rule; 15] = [
+pub(super) static RULES: [Rule; 14] = [
     Rule {
         directives: &[
             "require-starttls",
@@ -225,15 +225,6 @@ pub(super) static RULES: [Rule; 15] = [
         explain: |_, line| {
             without(line, "allow-priority-interruption yes", "no connection is interrupted")
         },
-        is_reported_once: false,
-    },
-    Rule {
-        directives: &["adaptive-interval"],
-        inputs: &["adaptive-shaping"],
-        judge: |queue, _| {
-            LineEffect::effective_if(queue.settings.last("adaptive-shaping").is_some())
-        },
-        explain: |_, line| without(line, "adaptive-shaping yes", "the limits do not adapt"),
         is_reported_once: false,
     },
     Rule {

@@ -170,7 +170,8 @@ fn mail_without_a_tenant_uses_replicated_keys_after_those_of_the_configuration()
         (&always, "From: x@a.example", Some("s=shared"), &["a.example/shared"]),
         (&always, "From: x@news.b.example", None, &["b.example/shared"]),
         (&always, "From: x@c.example", Some("s=own"), &[]),
-        (&config("a.example", ""), "From: x@b.example", None, &[]),
+        (&config("a.example", ""), "From: x@b.example", None, &["b.example/shared"]),
+        (&config("a.example", "dkim-sign no"), "From: x@b.example", None, &[]),
     ] {
         let signatures =
             sign(&signer, config, (None, from), options.map(MessageDkimOptions::parse));
