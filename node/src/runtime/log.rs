@@ -39,11 +39,12 @@ struct Queue {
 
 /// The minimum level to log for an event's target. `openraft` is silenced because it logs internal
 /// details (a message superseded by an election, or a failed write once for every group); the queue
-/// logs what operators need to know.
+/// logs what operators need to know. The DNSSEC validator would print whole packets each time that
+/// a node asks whether its name servers return signatures.
 fn min_level(target: &str) -> LevelFilter {
     if target.starts_with("convoy") || target.starts_with("mta") {
         LevelFilter::INFO
-    } else if target.starts_with("openraft") {
+    } else if target.starts_with("openraft") || target.starts_with("hickory_net::dnssec") {
         LevelFilter::OFF
     } else {
         LevelFilter::WARN

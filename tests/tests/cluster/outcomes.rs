@@ -95,7 +95,8 @@ async fn a_provider_is_split_by_any_label_and_its_commonest_reply_is_quoted() ->
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sums_of_tenants_are_exact_without_the_history_and_across_a_failover() -> Result<()> {
     let (directory, (_sink, config)) = (TempDir::new()?, receiver().await?);
-    let spec = ClusterSpec::steady(3, directory.path(), config + "history no\nsuppress-hard-bounces no\n");
+    let spec =
+        ClusterSpec::steady(3, directory.path(), config + "history no\nsuppress-hard-bounces no\n");
     let mut cluster = Cluster::bootstrap(spec).await?;
     cluster.wait_redundant().await?;
     let collector = cluster.wait_leader("accounting").await?;

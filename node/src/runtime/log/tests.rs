@@ -130,6 +130,7 @@ async fn events_become_lines_and_rotation_and_reload_keep_them_in_order() {
     tracing::debug!("never");
     tracing::info!(target: "hickory_net", "never");
     tracing::warn!(target: "openraft::core", "never");
+    tracing::warn!(target: "hickory_net::dnssec", "never");
     tracing::warn!(target: "hickory_net", id = 7, "lease expired");
     log.rotate().await.unwrap();
     tracing::info!("second");

@@ -61,8 +61,9 @@ impl Services {
         let filter = Milter::start(host).await?;
         spec.mx_addresses.clone_from(&receivers);
         mail::retry_slowly(&mut spec.targets, scenario);
+        // The MX hosts have private addresses.
         spec.extra_config += &format!(
-            "name-server {name_server}\n\
+            "name-server {name_server}\nrestrict-tenant-delivery no\n\
              <content-filter scan>\n milter {}\n timeout 5s\n</content-filter>\n\
              <source {host}>\n content-filters scan\n</source>\n",
             filter.address

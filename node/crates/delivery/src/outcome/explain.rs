@@ -188,6 +188,26 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_line_that_only_changes_the_mode_does_not_make_a_block_bounce() {
+        let block = "550 5.7.1 client host [192.0.2.1] blocked using zen.spamhaus.org";
+        for (action, reply, bounces) in [
+            ("mode=backoff", block, false),
+            ("mode=backoff", "550 5.1.1 no such user", true),
+            ("mode=backoff,disable-source-ip", block, true),
+        ] {
+            let text = format!(
+                "<smtp-pattern-list l>\n reply /550/ {action}\n</smtp-pattern-list>\n\
+                 <domain *>\n smtp-pattern-list l\n</domain>"
+            );
+            let config = Config::from_text(&text).unwrap();
+            let settings = config.queue("a.example", DEFAULT_VMTA);
+            let found = one(&config, &settings, &request("a.example", reply)).unwrap();
+            assert_eq!(found.bounces, bounces, "{action}: {reply}");
+            assert!(found.actions.iter().any(|it| it == "mode=backoff"), "{action}: {reply}");
+        }
+    }
+
     fn request(domain: &str, reply: &str) -> ExplainReplyRequest {
         let (domain, vmta, reply) = (domain.into(), DEFAULT_VMTA.into(), reply.into());
         ExplainReplyRequest { domain, vmta, reply, ..ExplainReplyRequest::default() }

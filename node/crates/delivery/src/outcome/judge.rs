@@ -342,8 +342,13 @@ fn actions(verdict: &Verdict, facts: &Facts<'_>) -> Actions {
 /// Whether a 5xx reply only defers: a pattern says so, or its cause is temporary and the
 /// built-in rules apply, or the queue's own lines react to causes.
 fn only_defers(verdict: &Verdict, facts: &Facts<'_>) -> bool {
-    let passes = verdict.reading.is_temporary || verdict.is_by_customer;
-    match verdict.actions().course {
+    let actions = verdict.actions();
+    // A line that only changes the mode says nothing about the mail, so a known block still defers.
+    let is_block = actions == Actions { mode: actions.mode, ..Actions::default() }
+        && (facts.built_in(verdict.phase))
+            .is_some_and(|it| it.find_for(&verdict.outcome.reply, verdict.reading).is_some());
+    let passes = verdict.reading.is_temporary || verdict.is_by_customer || is_block;
+    match actions.course {
         Some(QueueAction::DeferQueue) => true,
         Some(QueueAction::SkipMx) if facts.disabled_before.is_some() => true,
         Some(QueueAction::SkipMx | QueueAction::BounceQueue) | None => {

@@ -52,7 +52,7 @@ pub(super) fn select(call: &Call<'_>) -> (Vec<Domain>, Vec<DoctorFinding>) {
     let finding = match domains.len() {
         0 => Some(Check::Dkim.warning(
             "neither postmaster nor a DKIM key names a sender domain, so none was checked",
-            "add a `domain-key` and `dkim-sign yes`, or name the domains with --domain",
+            "add a `domain-key`, or name the domains with --domain",
         )),
         1..=DOMAINS_MAX => None,
         _ => Some(Check::Dkim.not_checked(
@@ -236,7 +236,7 @@ fn keys(
         });
     }
     if keys.is_empty() {
-        let fix = format!("add a `domain-key` for {domain}, and `dkim-sign yes` in <domain *>");
+        let fix = format!("add a `domain-key` for {domain}");
         findings.push(Check::Dkim.warning(format!("there is no key for {domain}"), fix));
     } else if keys.len() > KEYS_MAX {
         let detail = format!("only {KEYS_MAX} of the keys for {domain} were checked");

@@ -69,6 +69,7 @@ fn limits_account(route: Route, phase: Phase, answer: &RemoteReply) -> bool {
     // Microsoft 365 names the exception, and Amazon SES the identity.
     let exceptions = ["quotaexceeded", "sendasdenied", "outboundspam", "bad outbound sender"];
     is_ours && is_stopped && !is_about_message
+        || text.contains("submissionquotaexceeded")
         || route.is_authenticated && exceptions.iter().any(|it| text.contains(it))
         || route.is_authenticated
             && says(" not verified | verified sender | not authorized to perform ")
@@ -389,6 +390,8 @@ mod tests {
             let expected = is_fault.then_some(Reason::AccountRefused);
             assert_eq!(fault(logged_in, phase, reply), expected, "{reply}");
         }
+        let quota = "554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException";
+        assert_eq!(fault(SMART_HOST, Phase::Rcpt, quota), Some(Reason::AccountRefused));
     }
 
     #[test]
