@@ -479,6 +479,7 @@ async fn dmarc_results_agree_with_mail_dmarc_and_checkdmarc() -> Result<()> {
     let names = SignedZones::start(directory.path(), &zones).await?;
     let config = format!(
         "smtp-listener 127.0.0.1:0\nname-server {}\n{key_line}\
+         <domain *>\n dkim-sign no\n</domain>\n\
          <domain dkim.com>\n dkim-sign yes\n dkim-identity sender-or-from\n</domain>\n",
         names.address
     );
