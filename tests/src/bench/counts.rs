@@ -3,7 +3,7 @@
 
 use super::results::{Metric, Sample};
 
-/// The calls that nodes make at fixed intervals, with or without mail.
+/// The calls that nodes make at fixed intervals, however many messages there are.
 const PERIODIC_CALLS: &[&str] = &[
     "Peer/Beat",
     "Limits/Share",
@@ -13,6 +13,8 @@ const PERIODIC_CALLS: &[&str] = &[
     "Admin/ClusterStatus",
     "Admin/Overview",
     "Lookups/Outcomes",
+    "Refusals/Count",
+    "Shaping/Report",
 ];
 
 /// The counters of all nodes together.
