@@ -176,7 +176,7 @@ impl Job {
     /// Fails if the run cannot be started. A run that breaks off has a failure in its verdict.
     pub async fn run(&self, library: &Library, cpu: usize) -> Result<Run> {
         let mut run = self.run_once(library, cpu).await?;
-        if self.scenario.as_deref() == Some(HOLDS_COMPARED) {
+        if holds::may_be_harmed(&run.verdict.fates) {
             let baseline =
                 Self { is_baseline: true, ..self.clone() }.run_once(library, cpu).await?;
             run.log += &format!("the same seed without holds:\n{}", baseline.log);

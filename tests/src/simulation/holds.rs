@@ -18,7 +18,7 @@ use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
-pub use self::comparison::{Fate, harm};
+pub use self::comparison::{Fate, harm, may_be_harmed};
 use self::goals::Observations;
 use self::incident::Group;
 pub use self::incident::Incident;
@@ -26,7 +26,7 @@ use self::mail::{Mail, number_in};
 use self::receivers::{Receivers, routes};
 use crate::bench::internet::start_convoy;
 use crate::client::Client;
-use crate::cluster::{Cluster, fresh_directory};
+use crate::cluster::{Cluster, STEADY_LEADERS, fresh_directory};
 use crate::network::Network;
 use crate::node::{eventually, program};
 use crate::rows;
@@ -42,7 +42,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 impl Incident {
     /// The shared configuration beyond that of `mtad init`, and the clients that are refused.
     fn prepare(&self, network: &Network) -> Result<(String, Vec<IpAddr>)> {
-        let (mut lines, next) = (routes(), (self.node + 1) % NODES);
+        // No node fails, and heartbeats take most of a run's CPU time.
+        let (mut lines, next) = (STEADY_LEADERS.to_owned() + &routes(), (self.node + 1) % NODES);
         if self.comparison.is_some_and(|it| it.is_baseline) {
             lines += "\nhold-failing-mail no";
         }
@@ -219,10 +220,13 @@ async fn observe(cluster: &Cluster, seen: &mut Observations) -> Result<()> {
     // The nodes share a self-signed certificate, and have no DKIM key for the senders.
     let mut others = items(&findings);
     others.retain(|it| it["name"] != "CertificateFaulty" && it["name"] != "SignaturesMissing");
-    // A finding about several nodes has no subject, and names them in its text.
+    // These findings name their nodes, or the receivers and addresses of a path, in their text.
     let subject = |it: &Value| match identity(it).map(Option::unwrap_or_default) {
-        [name, subject] if subject.is_empty() => {
-            format!("{name} {}", it["evidence"].as_str().unwrap_or_default())
+        [name, subject]
+            if subject.is_empty() || name == "SourceBlocked" || name == "MailFailing" =>
+        {
+            let text = it["evidence"].as_str().unwrap_or_default();
+            format!("{name} {subject} {}", text.split("reply: ").next().unwrap_or_default())
         }
         words => words.join(" "),
     };

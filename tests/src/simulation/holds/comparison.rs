@@ -31,17 +31,17 @@ pub(super) fn fates(
     log: &Log,
     seen: &Observations,
 ) -> Vec<Fate> {
-    // Mail that arrives at once cannot have waited for a refused connection.
-    let has_met_greeting = |it: &Mail| {
+    // Mail can wait behind other mail that its receiver has refused from the same node.
+    let has_failing_path = |it: &Mail| {
         let (accepted, arrival) = (seen.accepted[it.number], log.arrivals.get(&it.number));
-        let refused = log.refused_greetings.get(&it.receiver).filter(|_| it.is_in_group);
+        let refused = log.refused_origins.get(&it.receiver).filter(|_| it.is_in_group);
         refused.is_some_and(|since| {
             arrival.is_none_or(|at| *at > accepted.max(*since) + ALLOWED_DELAY)
         })
     };
     let fate = |it: &Mail| match log.arrivals.get(&it.number) {
         _ if it.is_refused || log.refusals.contains_key(&it.number) => Fate::Failed,
-        _ if is_second(incident, it) || has_met_greeting(it) => Fate::Failed,
+        _ if is_second(incident, it) || has_failing_path(it) => Fate::Failed,
         Some(at) => Fate::Arrived(*at - seen.accepted[it.number]),
         None => Fate::Waits,
     };
@@ -50,6 +50,12 @@ pub(super) fn fates(
 
 fn is_second(incident: &Incident, mail: &Mail) -> bool {
     mail.receiver == SECOND && incident.comparison.is_some_and(|it| it.second.is_some())
+}
+
+/// Whether any mail is so late that only a run without holds can show that they did no harm.
+#[must_use]
+pub fn may_be_harmed(with: &[Fate]) -> bool {
+    harm(with, &vec![Fate::Arrived(Duration::ZERO); with.len()]).is_some()
 }
 
 /// The missed goal, if holds have delayed mail whose path has never failed.
@@ -80,6 +86,9 @@ pub(super) fn check(
         Group::Sender => vec![SENDERS[0].to_owned(), "MailFailing".to_owned()],
         _ => origins.to_vec(),
     };
+    if incident.group == Group::TwoNodes {
+        own.push("NoRedundancy".to_owned());
+    }
     if incident.reply.is_verdict(incident.stage) {
         own.push("MailFailing".to_owned());
     }

@@ -35,8 +35,8 @@ pub(super) struct Log {
     pub(super) refusals: HashMap<usize, IpAddr>,
     /// By receiver, the messages that another client has offered after that.
     pub(super) offered_again: HashMap<u8, HashSet<usize>>,
-    /// By receiver, when it first refused a connection, which names no message.
-    pub(super) refused_greetings: HashMap<u8, Instant>,
+    /// By receiver, when it first refused a connection or a failing node.
+    pub(super) refused_origins: HashMap<u8, Instant>,
     /// Each connection's client and current message.
     sessions: Vec<(IpAddr, Option<usize>)>,
 }
@@ -125,8 +125,8 @@ impl Receiver {
         if !is_hit || stage != incident.stage {
             return None;
         }
-        if stage == Stage::Greeting {
-            log.refused_greetings.entry(self.number).or_insert_with(Instant::now);
+        if stage == Stage::Greeting || incident.group.is_node() {
+            log.refused_origins.entry(self.number).or_insert_with(Instant::now);
         }
         if let Some(message) = message {
             log.refusals.entry(message).or_insert(client);
