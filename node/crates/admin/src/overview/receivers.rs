@@ -2,9 +2,9 @@
 //!
 //! One cause should give one finding. A provider therefore gets none of its own if its failures are
 //! explained by a node's outage, a hold or one source address, or if other providers report the
-//! same fault of the sender.
+//! same fault of the sender or give the same reply.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use convoy_base::clock::Timestamp;
@@ -67,19 +67,21 @@ impl Setting<'_> {
         })
     }
 
-    /// The cause that the provider's reply gives, if that is a fault of the mail or of its list.
-    fn senders_fault(&self, provider: &ProviderOverview) -> Option<(Cause, &'static str)> {
-        let cause = self.config.read_reply(&provider.last_error, &Echoes::default()).cause;
-        let words = match cause {
-            Cause::BadMailbox => "its recipients do not exist",
-            Cause::Content => "of its content",
-            Cause::InvalidSender => "of its sender's address",
-            Cause::Authentication => "of SPF, DKIM or DMARC",
-            Cause::ReverseDns => "of a source address's reverse DNS",
-            _ => return None,
-        };
-        Some((cause, words))
+    fn cause(&self, provider: &ProviderOverview) -> Cause {
+        self.config.read_reply(&provider.last_error, &Echoes::default()).cause
     }
+}
+
+/// The words for a cause that is a fault of the mail or of its list.
+const fn senders_fault(cause: Cause) -> Option<&'static str> {
+    Some(match cause {
+        Cause::BadMailbox => "because its recipients do not exist",
+        Cause::Content => "because of its content",
+        Cause::InvalidSender => "because of its sender's address",
+        Cause::Authentication => "because of SPF, DKIM or DMARC",
+        Cause::ReverseDns => "because of a source address's reverse DNS",
+        _ => return None,
+    })
 }
 
 /// Adds the findings about receivers to the `others`.
@@ -109,7 +111,11 @@ pub(super) fn add(
         match others.iter_mut().find(is_outage).filter(|_| !is_negative(&one.last_error)) {
             Some(outage) => outage.recipients += harmed,
             None if harmed == 0 || is_by_source => {}
-            None => by_cause.entry(at.senders_fault(one)).or_default().push((one, harmed)),
+            None => {
+                let cause = at.cause(one);
+                let reply = senders_fault(cause).is_none().then(|| quote(&one.last_error));
+                by_cause.entry((cause, reply)).or_default().push((one, harmed));
+            }
         }
     }
     let is_new_trip =
@@ -126,11 +132,20 @@ pub(super) fn add(
     let held = || at.waves.iter().filter_map(Wave::origin);
     of_sources.retain(|address, _| held().all(|it| it.source != *address));
     others.extend(of_sources.into_iter().map(|(address, places)| source(&address, &places)));
-    for (cause, mut all) in by_cause {
-        all.retain(|(it, _)| !(has_tripped && cause.is_some()) || it.is_stuck);
-        match cause.filter(|_| all.len() > 1) {
-            Some(cause) => others.push(common_cause(cause, &all)),
-            None => others.extend(all.iter().map(|(one, harmed)| provider(one, *harmed))),
+    // Fewer bounces may yet begin a hold, which knows the cause better.
+    let is_much = |all: &[(&ProviderOverview, u64)]| {
+        all.iter().map(|it| it.1).sum::<u64>() >= trouble::MIN_OUTCOMES
+            || all.iter().any(|(it, _)| it.is_stuck || (at.is_listed)(&it.name))
+    };
+    for ((cause, reply), mut all) in by_cause {
+        all.retain(|(it, _)| !(has_tripped && reply.is_none()) || it.is_stuck);
+        // Two providers can have the same software.
+        let is_alike = all.len() > 2 && is_negative(&all[0].0.last_error);
+        if is_alike || reply.is_none() && all.len() > 1 {
+            others.extend(is_much(&all).then(|| common_cause(cause, &all)));
+        } else {
+            all.retain(|one| is_much(&[*one]));
+            others.extend(all.iter().map(|(one, harmed)| provider(one, *harmed)));
         }
     }
 }
@@ -198,9 +213,15 @@ fn provider(provider: &ProviderOverview, harmed: u64) -> HealthFinding {
     finding.with_details(&quote(last_error)).harming(harmed).with_step(&why(provider))
 }
 
-fn common_cause((cause, words): (Cause, &str), all: &[(&ProviderOverview, u64)]) -> HealthFinding {
-    let statement = format!("mail fails at {} providers because {words}", all.len());
-    let names = list(all.iter().map(|(it, _)| it.name.clone()));
+fn common_cause(cause: Cause, all: &[(&ProviderOverview, u64)]) -> HealthFinding {
+    let words = senders_fault(cause).unwrap_or("with the same reply");
+    let statement = format!("mail fails at {} providers {words}", all.len());
+    let failing = all.iter().flat_map(|it| &it.0.sources).filter(|it| it.deferred + it.bounced > 0);
+    let sources: BTreeSet<_> = failing.map(|it| it.address.clone()).collect();
+    let mut names = list(all.iter().map(|(it, _)| it.name.clone()));
+    if !sources.is_empty() {
+        names = format!("{names}, from {}", list(sources.into_iter()));
+    }
     let finding = Kind::MailFailing.of(cause.name(), statement).with_details(&names);
     let finding = finding.with_details(&quote(&all[0].0.last_error));
     finding.harming(all.iter().map(|it| it.1).sum()).with_step("run `mtactl report --by job`")
@@ -256,7 +277,7 @@ fn unusable_sources<'a>(
     at: &Setting<'a>,
 ) -> BTreeMap<String, Unusable<'a>> {
     let (mut states, conditions) = (BTreeMap::new(), trouble::conditions(provider));
-    let is_dead_list = at.senders_fault(provider).is_some_and(|it| it.0 == Cause::BadMailbox);
+    let is_dead_list = at.cause(provider) == Cause::BadMailbox;
     for source in &provider.sources {
         if source.is_disabled {
             states.insert(source.address.clone(), ("disabled for", &*provider.last_error));

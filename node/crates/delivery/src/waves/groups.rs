@@ -67,9 +67,8 @@ impl Width {
                 matches!(self, Self(Receivers::Domain | Receivers::Zone, Senders::All))
             }
             _ if matches!(self.0, Receivers::Zone) => false,
-            Fault::Receiver => !is_everywhere || is_sender,
-            // Dead addresses everywhere are a bad list.
-            Fault::Mailbox => !is_everywhere,
+            // Dead addresses everywhere are a bad list, unless they have just accepted mail.
+            Fault::Receiver | Fault::Mailbox => !is_everywhere || is_sender,
             Fault::ByMail => !is_everywhere && matches!(self.1, Senders::Tenant | Senders::All),
             Fault::Sender => is_sender && (is_everywhere || matches!(self.0, Receivers::Provider)),
             Fault::Other | Fault::Connection => false,

@@ -6,19 +6,23 @@ use super::*;
 
 const NOW_MS: u64 = 1 << 40;
 
-/// The findings beside a healthy provider. `listed.test` has a finding already.
-fn found(mut others: Vec<HealthFinding>, providers: &[ProviderOverview]) -> Vec<HealthFinding> {
-    let healthy = ProviderOverview { delivered: 9000, ..Default::default() };
-    let setting = Setting {
-        config: &Config::from_text("").unwrap(),
+fn setting<'a>(config: &'a Config, controllers: &'a Controllers) -> Setting<'a> {
+    Setting {
+        config,
         waves: &[],
         all_waves: &[],
-        controllers: &Controllers::default(),
+        controllers,
         is_in_use: &|_, _| true,
         is_listed: &|name| name == "listed.test",
         now_ms: NOW_MS,
-    };
-    add(&mut others, &[providers, &[healthy]].concat(), &setting);
+    }
+}
+
+/// The findings beside a healthy provider. `listed.test` has a finding already.
+fn found(mut others: Vec<HealthFinding>, providers: &[ProviderOverview]) -> Vec<HealthFinding> {
+    let healthy = ProviderOverview { delivered: 9000, ..Default::default() };
+    let (config, controllers) = (Config::from_text("").unwrap(), Controllers::default());
+    add(&mut others, &[providers, &[healthy]].concat(), &setting(&config, &controllers));
     others
 }
 
@@ -94,6 +98,30 @@ fn one_cause_is_one_finding() {
         assert_eq!(names(&found(others, &providers)), expected);
     }
     assert_eq!(found(resolver(), &[unresolved("a"), unresolved("b")])[0].recipients, 80);
+}
+
+#[test]
+fn three_providers_with_the_same_reply_share_a_finding_that_names_the_address() {
+    let one = |name, reply| {
+        let source = SourceOutcomes { address: "::1".into(), deferred: 2, ..Default::default() };
+        ProviderOverview { sources: vec![source], ..stuck(name, reply) }
+    };
+    let mut all = ["a", "b", "c"].map(|name| one(name, "421 The ferry has not sailed")).to_vec();
+    all.push(one("d", "421 Closed"));
+    let found = found(Vec::new(), &all);
+    assert_eq!(names(&found), "ProviderInTrouble MailFailing");
+    assert!(found[1].evidence.contains("a, b, c, from ::1"), "{found:?}");
+}
+
+#[test]
+fn fewer_bounces_than_begin_a_hold_are_no_finding() {
+    for (bounced, expected) in [(15, ""), (20, "ProviderInTrouble")] {
+        let one =
+            ProviderOverview { name: "a".into(), delivered: 9, bounced, ..Default::default() };
+        let mut all = Vec::new();
+        add(&mut all, &[one], &setting(&Config::from_text("").unwrap(), &Controllers::default()));
+        assert_eq!(names(&all), expected);
+    }
 }
 
 #[test]
