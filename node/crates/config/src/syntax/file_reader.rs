@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use super::lexer;
 use crate::position::SourceLine;
-use crate::providers;
 use crate::source::Files;
 
 /// The maximum number of times that files are included or file name patterns are expanded.
@@ -38,7 +37,7 @@ pub(super) enum ReadError {
 /// A decoded file.
 pub(super) struct Content {
     pub(super) lines: Vec<Arc<SourceLine>>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 pub(super) struct FileReader<'a> {
@@ -61,22 +60,15 @@ impl<'a> FileReader<'a> {
         self.check_limits().is_some()
     }
 
-    /// Reads a file that another file names. The built-in rules replace a missing copy of them.
+    /// Reads a file that another file names.
     pub(super) fn included(&mut self, path: &Path) -> Result<Rc<Content>, ReadError> {
         self.charge(1, 0, 0)?;
         if let Some(known) = self.contents.get(path).cloned() {
             self.charge(0, known.lines.len(), known.bytes)?;
             return Ok(known);
         }
-        let read = self.files.check_included(path).map_err(Into::into);
-        let content = match read.and_then(|()| self.main(path)) {
-            Err(ReadError::Io(error))
-                if error.kind() == io::ErrorKind::NotFound && path.ends_with(providers::FILE) =>
-            {
-                Rc::new(Content { lines: lexer::lines(path, providers::TEXT), bytes: 0 })
-            }
-            read => read?,
-        };
+        self.files.check_included(path)?;
+        let content = self.main(path)?;
         self.contents.insert(path.to_owned(), Rc::clone(&content));
         Ok(content)
     }

@@ -3,17 +3,19 @@
 //! next line, `<pattern-list>` at the end of a line, and directives that name files of addresses,
 //! regular expressions or header lines.
 
+use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use convoy_text::INVALID;
 
-use super::file_reader::{Content, FileReader, embedded};
+use super::file_reader::{Content, FileReader, ReadError, embedded};
 use super::lexer::{self, MAX_LINE_BYTES, Tag, Token};
 use super::{typography, wrapped};
 use crate::diagnostic::{Diagnostic, Diagnostics, did_you_mean};
 use crate::position::{Position, SourceLine, Text};
+use crate::providers;
 use crate::schema::directive::{Scope, TagArgument};
 use crate::source::{Files, normalized, resolve};
 
@@ -382,6 +384,14 @@ impl Parser<'_> {
             let message = format!("includes are nested more than {MAX_INCLUDE_DEPTH} deep");
             self.diagnostics.error(at, message);
             return Vec::new();
+        }
+        let is_missing = |error| matches!(error, ReadError::Io(it) if it.kind() == NotFound);
+        if path.ends_with(providers::FILE) && self.files.included(path).is_err_and(is_missing) {
+            let message =
+                format!("{shown} does not exist, so the built-in provider rules are read");
+            self.diagnostics.warning(at, message);
+            let content = Content { lines: lexer::lines(path, providers::TEXT), bytes: 0 };
+            return self.file(path, &content, Some(scope));
         }
         let Some(content) = self.read(at, path) else { return Vec::new() };
         self.file(path, &content, Some(scope))

@@ -507,7 +507,8 @@ fn every_active_boolean_domain_or_source_directive_has_a_default() {
         let asked = row.scopes.iter().any(|s| matches!(s, Scope::Domain | Scope::Source));
         let switch = row.args.first().is_some_and(|arg| arg.label == "BOOLEAN");
         if asked && switch {
-            assert!(!row.default.is_empty(), "{} has no default", row.name);
+            let depends = row.doc.contains("default is yes for");
+            assert!(row.default.is_empty() == depends, "the default of {}", row.name);
         }
     }
 }

@@ -117,6 +117,7 @@ fn the_built_in_text_replaces_a_missing_copy() {
     let config = parse_valid("<domain *>\nmax-smtp-out 20\n</domain>\ninclude providers\n");
     assert_eq!(config.queue("orange.rollup", DEFAULT_VMTA).max_smtp_out, Some(2));
     assert!(crate::Config::from_text("include provider\n").is_err());
+    assert!(diagnostics_of("include providers\n")[0].contains("providers does not exist"));
 }
 
 #[test]

@@ -42,7 +42,8 @@ impl RemoteReply {
     pub(super) fn is_about_sequence(&self) -> bool {
         let text = self.lines.join(" ").to_ascii_lowercase();
         let says = |phrases: &str| phrases.split('|').any(|phrase| text.contains(phrase));
-        let names_address = self.enhanced.is_some_and(|it| matches!(it.1, 1 | 2));
+        let names_address =
+            self.enhanced.is_some_and(|it| matches!(it.1, 1 | 2)) || says("account|mailbox|user");
         (self.code == 503 && !names_address || says(SEQUENCE_PHRASES)) && !says("auth|relay|tls")
     }
 

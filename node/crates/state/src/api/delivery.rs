@@ -35,7 +35,7 @@ pub type LanePage = (Vec<Due>, Option<Timestamp>);
 
 /// The interface through which delivery fetches due recipients and records results.
 pub trait DeliverySource: Send + Sync + 'static {
-    /// Whether this node is cut off from the leader of the meta group, and so may lack a change.
+    /// Whether this node lacks a change of the meta group, or is cut off from its leader.
     fn misses_metadata(&self) -> bool {
         false
     }

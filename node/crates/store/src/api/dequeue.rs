@@ -245,7 +245,9 @@ impl DeliverySource for Queue {
         const SILENCE: std::time::Duration = std::time::Duration::from_secs(10);
         let leader = self.leader_of(GroupId::META).filter(|leader| *leader != self.node);
         let replica = leader.zip(self.groups.get(&GroupId::META));
-        replica.is_some_and(|(_, it)| !it.figures().heard.values().any(|since| *since < SILENCE))
+        replica.is_some_and(|(_, it)| {
+            it.is_behind() || !it.figures().heard.values().any(|since| *since < SILENCE)
+        })
     }
 
     fn is_responsible(&self, group: GroupId, term: u64) -> bool {

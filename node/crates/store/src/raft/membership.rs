@@ -113,6 +113,13 @@ impl Group {
         self.raft().metrics().borrow_watched().clone()
     }
 
+    /// Whether the leader has committed entries that this replica's log lacks, as after a restart.
+    pub(crate) fn is_behind(&self) -> bool {
+        let metrics = self.raft().metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.cluster_committed.as_ref().map(|id| id.index()) > metrics.last_log_index
+    }
+
     /// The group's leader, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let metrics = self.raft().metrics();

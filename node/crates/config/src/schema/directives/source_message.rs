@@ -125,7 +125,6 @@ pub(super) const TABLE: &[Directive] = &[
              processed is removed as retain-x-job describes.",
         ),
     Directive::new("process-x-schedule", SOURCE, BOOLEAN)
-        .default("no")
         .since("5.0")
         .example("process-x-schedule no")
         .doc(
@@ -221,7 +220,6 @@ pub(super) const TABLE: &[Directive] = &[
         SOURCE,
         &[Arg::required("VALUE", Kind::Choice(&["no", "yes", "override", "true", "false"]))],
     )
-    .default("no")
     .example("add-date-header yes")
     .doc(
         "Add a Date header to messages. If set to yes, Convoy adds the header if the message has \
@@ -242,7 +240,6 @@ pub(super) const TABLE: &[Directive] = &[
          selects the time of the attempt that delivers the message.",
     ),
     Directive::new("add-message-id-header", SOURCE, BOOLEAN)
-        .default("no")
         .example("add-message-id-header yes")
         .doc(
             "Add a Message-Id header if the message has none, or if it is empty or removed by \
