@@ -183,8 +183,15 @@ async fn run_show(connection: &Connection, output: &mut Output, what: Show) -> C
 async fn run_config(client: Client, output: &mut Output, what: Config) -> CommandStatus {
     match what {
         Config::Check { file } => config::check(client, output, file).await,
-        Config::Push { file, shared_part, options } => {
-            push::push(client, output, &file, shared_part, options).await
+        Config::Push { file, shared_part, force, options } => {
+            push::push(client, output, &file, (shared_part, force), options).await
+        }
+        Config::Get { name, secrets } => config::files::get(client, output, name, secrets).await,
+        Config::Put { name, file, options } => {
+            config::files::edit(client, output, (name, Some(&file)), options).await
+        }
+        Config::Delete { name, options } => {
+            config::files::edit(client, output, (name, None), options).await
         }
         Config::Rollback { version, options } => {
             push::rollback(client, output, version, options).await

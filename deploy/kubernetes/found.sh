@@ -83,7 +83,7 @@ store_credentials() {
         > "$work/patch" && kubectl patch secret "$secret" --type merge --patch-file "$work/patch"
 }
 
-push() { node mtactl config push - --comment 'Helm release' < "$shared"; }
+push() { node mtactl config push - --force --comment 'Helm release' < "$shared"; }
 
 step "Waiting for the node in $pod." answers
 step "Bootstrapping the cluster, unless it has a configuration." bootstrap

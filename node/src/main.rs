@@ -69,6 +69,11 @@ struct Arguments {
         "join_only", "forget_cluster", "others_are_lost", "salvage"])]
     export_mail: Option<PathBuf>,
 
+    /// Like --export-mail, but write a new directory of pickup files, which PowerMTA reads too.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["check_config", "split_config",
+        "join_only", "forget_cluster", "others_are_lost", "salvage", "export_mail"])]
+    export_pickup: Option<PathBuf>,
+
     /// Check a configuration file and the files that it references, show every error, and exit.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "list_ciphers", "describe",
         "manual", "split_config"])]
@@ -106,8 +111,9 @@ enum Command {
     /// Write a configuration for a new node, and exit. See `mtad init --help`.
     ///
     /// With --domain, the configuration has TLS, a user who may relay, DKIM and
-    /// accounting. With --join, the node gets these settings from a cluster. The
-    /// command prints the DNS records to publish. It asks nothing and overwrites nothing.
+    /// accounting. With --from, it is made from those of existing servers. With --join, the node
+    /// gets its shared settings from a cluster. The command prints the DNS records to publish, and
+    /// the next commands. It asks nothing and overwrites nothing.
     #[command(after_help = INIT_EXAMPLES)]
     Init(Box<init::InitOptions>),
 
@@ -127,6 +133,7 @@ enum Command {
 
 const INIT_EXAMPLES: &str = "Examples:
   mtad init --domain example.com --host-name mx1.example.com --out /etc/convoy
+  mtad init --from /etc/pmta/config mx2/config --host-name mx1.example.com --out /etc/convoy
   mtad init --join mx1.example.com:2526 --token TOKEN --host-name mx2.example.com --out /etc/convoy
   mtad init --domain example.com --host-name mx.example.com --listen-address 127.0.0.1 --out demo";
 
@@ -180,7 +187,9 @@ pub(crate) fn main() -> ExitCode {
     } else if let Some(page) = arguments.manual {
         print_manual(page)
     } else if let Some(file) = arguments.export_mail {
-        runtime::export_mail(&arguments.config, &file)
+        runtime::export_mail(&arguments.config, &file, false)
+    } else if let Some(directory) = arguments.export_pickup {
+        runtime::export_mail(&arguments.config, &directory, true)
     } else if arguments.salvage {
         runtime::salvage(&arguments.config, arguments.others_are_lost)
     } else if arguments.others_are_lost {

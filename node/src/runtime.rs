@@ -25,6 +25,7 @@ mod node;
 mod open_files;
 mod output;
 mod partitions;
+mod queue_options;
 mod readiness;
 mod repair;
 mod resolvers;

@@ -2,9 +2,11 @@
 
 pub(crate) mod bundle;
 mod effects;
+pub(crate) mod files;
 pub(crate) mod options;
 pub(crate) mod push;
 pub(crate) mod settings;
+mod stamp;
 pub(crate) mod versions;
 
 use std::io::Read as _;
@@ -93,10 +95,13 @@ fn render_reload(reply: &ReloadReply, is_preview: bool) -> CommandOutput {
     if reply.shared_version != 0 {
         answer.data["sharedVersion"] = reply.shared_version.into();
     }
-    for other in &reply.others {
-        let lines = other.diagnostics.iter().map(|f| format!("n{}: {}", other.node, line(f)));
-        answer.text.extend(lines);
-    }
+    let of_others = reply.others.iter().flat_map(|node| {
+        node.diagnostics.iter().map(|it| (it.severity(), format!("n{}: {}", node.node, line(it))))
+    });
+    let own = reply.diagnostics.iter().map(|it| (it.severity(), line(it)));
+    let mut lines: Vec<_> = own.chain(of_others).collect();
+    lines.sort_by_key(|(severity, _)| *severity != Severity::Warning);
+    answer.text = lines.into_iter().map(|(_, line)| line).collect();
     answer.text.push_str(&missing::text(&reply.missing));
     if !reply.others.is_empty() || !reply.missing.is_empty() {
         let of = |other: &NodeReload| {

@@ -142,12 +142,16 @@ pub(crate) enum Suppress {
     },
     /// Write a list as CSV, which `import` reads
     #[command(after_help = "Examples:\n  mtactl suppress export global.csv\n  \
-                            mtactl suppress export --tenant acme | gzip > acme.csv.gz")]
+                            mtactl suppress export --tenant acme | gzip > acme.csv.gz\n  \
+                            mtactl suppress export --all-lists lists")]
     Export {
         /// The file to write, with mode 0600; by default, or with -, standard output
         file: Option<PathBuf>,
         #[command(flatten)]
         list: ListName,
+        /// Write every list into the directory FILE: global.csv, and tenant-NAME.csv for each tenant
+        #[arg(long, requires = "file", conflicts_with = "tenant")]
+        all_lists: bool,
     },
 }
 
@@ -245,7 +249,10 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Suppress)
             )
             .await
         }
-        Suppress::Export { file, list } => {
+        Suppress::Export { file: Some(directory), all_lists: true, .. } => {
+            export::export_all(connection, output, &directory).await
+        }
+        Suppress::Export { file, list, .. } => {
             let download = transfer::Download::new(connection, list.tenant(), String::new());
             export::export(download, output, file).await
         }

@@ -12,9 +12,8 @@ use convoy_state::durable;
 
 use super::layout::CONFIG_FILE;
 
-/// The configuration that the package installs, and the name under which it is kept.
+/// The configuration that the package installs.
 pub(super) const PACKAGED: &str = include_str!("../../../deploy/systemd/config");
-pub(super) const PACKAGED_COPY: &str = "config.packaged";
 /// The group of `mtad.service`.
 const SERVICE_GROUP: &str = "convoy";
 
@@ -26,14 +25,17 @@ pub(super) enum Access {
 }
 
 pub(super) struct NewFile {
-    pub(super) name: &'static str,
-    pub(super) text: String,
+    /// The path below the directory.
+    pub(super) name: String,
+    pub(super) text: Vec<u8>,
     access: Access,
+    /// Whether it is made from the file that has its place, which is then renamed.
+    pub(super) is_successor: bool,
 }
 
 impl NewFile {
-    pub(super) const fn new(name: &'static str, text: String, access: Access) -> Self {
-        Self { name, text, access }
+    pub(super) fn new(name: &str, text: impl Into<Vec<u8>>, access: Access) -> Self {
+        Self { name: name.to_owned(), text: text.into(), access, is_successor: false }
     }
 }
 
@@ -43,8 +45,8 @@ pub(super) enum Change {
     Create,
     /// The file exists with the same content.
     Keep,
-    /// The package's unedited configuration is renamed to make room.
-    ReplacePackaged,
+    /// The existing file gets this suffix to make room.
+    Replace(&'static str),
 }
 
 /// The id of the service's group. `getent` also finds groups that are not in `/etc/group`.
@@ -64,7 +66,7 @@ pub(super) fn service_group() -> Result<u32> {
 pub(super) fn write(
     directory: &Path,
     files: &[NewFile],
-    changes: &[(&'static str, Change)],
+    changes: &[(String, Change)],
     group: Option<u32>,
 ) -> Result<()> {
     let mut transaction = Transaction { group, undo: Vec::new() };
@@ -72,6 +74,8 @@ pub(super) fn write(
     transaction.create_directory(directory, true).with_context(|| cannot_write(directory))?;
     for (file, (name, change)) in files.iter().zip(changes) {
         let path = directory.join(name);
+        let folder = path.parent().unwrap_or(directory);
+        transaction.create_directory(folder, true).with_context(|| cannot_write(folder))?;
         transaction.apply(&path, file, *change).with_context(|| cannot_write(&path))?;
     }
     durable::sync_ancestors(directory).with_context(|| cannot_write(directory))?;
@@ -84,24 +88,25 @@ pub(super) fn plan(
     directory: &Path,
     files: &[NewFile],
     group: Option<u32>,
-) -> Result<Vec<(&'static str, Change)>> {
+) -> Result<Vec<(String, Change)>> {
     // A symbolic link is in the way even if its target is missing.
     let exists = |name: &str| directory.join(name).symlink_metadata().is_ok();
     let (mut changes, mut existing) = (Vec::new(), Vec::new());
     check_readable(directory, group)?;
     for file in files {
-        let path = directory.join(file.name);
-        if !exists(file.name) {
-            changes.push((file.name, Change::Create));
+        let (name, path) = (file.name.clone(), directory.join(&file.name));
+        let suffix = if file.is_successor { "old" } else { "packaged" };
+        if !exists(&name) {
+            changes.push((name, Change::Create));
         } else if has_content(&path, &file.text) && file.access == Access::Public {
             check_readable(&path, group)?;
-            changes.push((file.name, Change::Keep));
-        } else if file.name != CONFIG_FILE || !has_content(&path, PACKAGED) {
-            existing.push(file.name);
-        } else if exists(PACKAGED_COPY) {
-            existing.push(PACKAGED_COPY);
+            changes.push((name, Change::Keep));
+        } else if !(file.is_successor || name == CONFIG_FILE && has_content(&path, PACKAGED)) {
+            existing.push(name);
+        } else if exists(&format!("{name}.{suffix}")) {
+            existing.push(format!("{name}.{suffix}"));
         } else {
-            changes.push((file.name, Change::ReplacePackaged));
+            changes.push((name, Change::Replace(suffix)));
         }
     }
     if !existing.is_empty() {
@@ -114,9 +119,10 @@ pub(super) fn plan(
     Ok(changes)
 }
 
-fn has_content(path: &Path, text: &str) -> bool {
+fn has_content(path: &Path, text: impl AsRef<[u8]>) -> bool {
+    let text = text.as_ref();
     let has_size = path.metadata().is_ok_and(|it| it.is_file() && it.len() == text.len() as u64);
-    has_size && fs::read(path).is_ok_and(|content| content == text.as_bytes())
+    has_size && fs::read(path).is_ok_and(|content| content == text)
 }
 
 /// Checks that the service can read an existing file, or enter an existing directory.
@@ -172,8 +178,8 @@ impl Transaction {
         match change {
             Change::Keep => Ok(()),
             Change::Create => self.create_file(path, file),
-            Change::ReplacePackaged => {
-                let copy = path.with_file_name(PACKAGED_COPY);
+            Change::Replace(suffix) => {
+                let copy = path.with_added_extension(suffix);
                 fs::rename(path, &copy)?;
                 self.undo.push(Undo::Rename { from: copy, to: path.to_owned() });
                 durable::sync_parent(path)?;
@@ -193,7 +199,7 @@ impl Transaction {
                 fchown(opened, None, self.group)?;
             }
             opened.set_permissions(Permissions::from_mode(mode))?;
-            opened.write_all(file.text.as_bytes())
+            opened.write_all(&file.text)
         })?;
         self.undo.push(Undo::RemoveFile(path.to_owned()));
         Ok(())
@@ -227,7 +233,7 @@ mod tests {
         directory: &Path,
         files: &[NewFile],
         group: Option<u32>,
-    ) -> Result<Vec<(&'static str, Change)>> {
+    ) -> Result<Vec<(String, Change)>> {
         let changes = plan(directory, files, group)?;
         write(directory, files, &changes, group).map(|()| changes)
     }
@@ -243,7 +249,7 @@ mod tests {
     #[test]
     fn a_failure_undoes_all_earlier_steps() {
         let place = tempfile::tempdir().unwrap();
-        let files = [secret("first"), secret(CONFIG_FILE), secret("missing/last")];
+        let files = [secret("first"), secret(CONFIG_FILE), secret("first/last")];
         assert!(plan_and_write(&place.path().join("a/b"), &files, None).is_err());
         assert!(names(place.path()).is_empty());
         fs::write(place.path().join(CONFIG_FILE), PACKAGED).unwrap();
@@ -260,8 +266,8 @@ mod tests {
         assert!(plan_and_write(place.path(), &files, None).is_err());
         fs::write(&config, PACKAGED).unwrap();
         let changes = plan_and_write(place.path(), &files, None).unwrap();
-        assert_eq!(changes, [(CONFIG_FILE, Change::ReplacePackaged)]);
-        assert!(has_content(&place.path().join(PACKAGED_COPY), PACKAGED));
+        assert_eq!(changes, [(CONFIG_FILE.to_owned(), Change::Replace("packaged"))]);
+        assert!(has_content(&place.path().join("config.packaged"), PACKAGED));
         fs::write(&config, PACKAGED).unwrap();
         let refusal = plan_and_write(place.path(), &files, None).unwrap_err().to_string();
         assert!(refusal.contains("already has config.packaged"), "{refusal}");

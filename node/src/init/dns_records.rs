@@ -34,7 +34,7 @@ pub(super) fn zone(node: &NewNode, role: &Role, machine: &[IpAddr]) -> String {
             zone_line(&format!("_dmarc.{domain}"), "v=DMARC1; p=none"),
             format!("; Bounces go to the MX hosts of {domain}. Do not point them at this node."),
         ]),
-        Role::Joining { .. } => lines.push(format!(
+        Role::Joining { .. } | Role::Migrating => lines.push(format!(
             "; SPF: add a:{host} to the SPF record of each sending domain, before its ~all or -all."
         )),
     }

@@ -8,6 +8,7 @@ pub(super) const CONFIG_FILE: &str = "config";
 pub(super) const CERTIFICATE_FILE: &str = "tls-certificate.pem";
 pub(super) const KEY_FILE: &str = "tls-key.pem";
 pub(super) const DKIM_FILE: &str = "dkim.conf";
+pub(super) const SEALING_KEY_FILE: &str = "sealing.key";
 pub(super) const TOKEN_FILE: &str = "join-token";
 pub(super) const ZONE_FILE: &str = "dns-records.zone";
 
@@ -17,7 +18,7 @@ const SERVICE_DIRECTORY: &str = "/etc/convoy";
 const SOCKET_PATH_MAX: usize = 107;
 
 /// The absolute paths of a node. All are valid UTF-8.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Layout {
     /// Whether the node runs as the systemd service.
     pub(super) is_service: bool,
@@ -27,6 +28,8 @@ pub(super) struct Layout {
     /// The directory of the log and the accounting files.
     pub(super) logs: PathBuf,
     pub(super) socket: PathBuf,
+    /// The directory of the accounting files, if an existing node has them elsewhere.
+    pub(super) accounting: Option<PathBuf>,
 }
 
 impl Layout {
@@ -41,6 +44,7 @@ impl Layout {
                 spool: "/var/lib/convoy".into(),
                 logs: "/var/log/convoy".into(),
                 socket: "/run/convoy/mtad.sock".into(),
+                accounting: None,
             });
         }
         let is_forbidden = |c: char| c == '#' || c.is_control();
@@ -57,7 +61,11 @@ impl Layout {
             socket.display()
         );
         let (spool, logs) = (directory.join("spool"), directory.clone());
-        Ok(Self { is_service: false, directory, spool, logs, socket })
+        Ok(Self { is_service: false, directory, spool, logs, socket, accounting: None })
+    }
+
+    pub(super) fn accounting(&self) -> &PathBuf {
+        self.accounting.as_ref().unwrap_or(&self.logs)
     }
 
     /// The path of a file in the configuration's directory.

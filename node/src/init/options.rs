@@ -13,8 +13,14 @@ use super::names::{self, CLUSTER_PORT};
 pub struct InitOptions {
     /// Domain of the From addresses, for which mail is signed.
     #[arg(long, value_name = "DOMAIN", value_parser = names::dns_name)]
-    #[arg(required_unless_present = "join", conflicts_with = "join")]
+    #[arg(required_unless_present_any = ["join", "from"], conflicts_with_all = ["join", "from"])]
     pub(super) domain: Option<String>,
+
+    /// PowerMTA or Convoy configurations to take the settings from: this server's, and then those
+    /// in copies of the other servers' configuration directories. With --join, only this server's.
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    #[arg(conflicts_with_all = ["smtp_port", "submission_port", "tls_port", "console_port"])]
+    pub(super) from: Vec<PathBuf>,
 
     /// Fully qualified name of this machine.
     #[arg(long, value_name = "HOST", value_parser = names::dns_name)]
@@ -26,7 +32,7 @@ pub struct InitOptions {
     pub(super) out: PathBuf,
 
     /// Configure a node that joins a cluster at its first start, through the member at this
-    /// address.
+    /// address. The node gets the member's sealing key and, unless you give ports, its listeners.
     #[arg(long, value_name = "HOST:PORT", value_parser = names::member, requires = "token")]
     pub(super) join: Option<String>,
 
@@ -58,7 +64,7 @@ pub struct InitOptions {
     #[arg(default_value_t = CLUSTER_PORT)]
     pub(super) cluster_port: u16,
 
-    /// Port of the web console, on loopback. The default is the first free port from 8080 on, or
+    /// Port of the web console, on loopback unless `http-access` admits others. The default is the first free port from 8080 on, or
     /// from a higher one with another --cluster-port or loopback address.
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     pub(super) console_port: Option<u16>,
@@ -66,6 +72,13 @@ pub struct InitOptions {
     /// Port of the metrics and health checks, on loopback. The default is the free port after that.
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     pub(super) metrics_port: Option<u16>,
+}
+
+impl InitOptions {
+    /// Whether an option names the port of an SMTP listener.
+    pub(super) fn has_smtp_ports(&self) -> bool {
+        self.smtp_port.or(self.submission_port).or(self.tls_port).is_some()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

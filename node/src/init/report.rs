@@ -3,9 +3,10 @@
 use std::fmt::{self, Display, Formatter};
 use std::path::Path;
 
+use convoy_config::Config;
 use convoy_proto::format::shell_word;
 
-use super::directory::{Change, PACKAGED_COPY};
+use super::directory::Change;
 use super::layout::{CERTIFICATE_FILE, CONFIG_FILE, TOKEN_FILE, ZONE_FILE};
 use super::new_node::{NewNode, Role, USER};
 use super::options::Ports;
@@ -14,33 +15,50 @@ use super::web_ports::WebPorts;
 pub(super) struct Report<'a> {
     pub(super) node: &'a NewNode,
     pub(super) role: &'a Role,
+    /// The node's new configuration, without what a cluster adds.
+    pub(super) config: &'a Config,
+    /// Empty for an existing server.
     pub(super) zone: &'a str,
-    pub(super) changes: &'a [(&'static str, Change)],
+    /// What the migration has found, and the names of the other servers.
+    pub(super) notes: &'a str,
+    pub(super) others: &'a [String],
+    pub(super) changes: &'a [(String, Change)],
 }
 
 impl Display for Report<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.files(f)?;
+        write!(f, "{}", self.notes)?;
         self.access(f)?;
-        let zone_file = self.node.layout.file(ZONE_FILE);
-        writeln!(f, "Publish these DNS records, which are also in {}:\n", zone_file.display())?;
-        writeln!(f, "{}", self.zone)?;
+        if !self.zone.is_empty() {
+            let file = self.node.layout.file(ZONE_FILE);
+            writeln!(f, "Publish these DNS records, which are also in {}:\n", file.display())?;
+            writeln!(f, "{}", self.zone)?;
+        }
         self.next_commands(f)
     }
 }
 
 impl Report<'_> {
     fn files(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        for (name, change) in self.changes {
+        let is_copy = |name: &str| name.starts_with("shared/");
+        if let copies @ 1.. = self.changes.iter().filter(|it| is_copy(&it.0)).count() {
+            let directory = self.node.layout.file("shared");
+            writeln!(
+                f,
+                "Copied {copies} file(s), such as keys and lists, to {}",
+                directory.display()
+            )?;
+        }
+        for (name, change) in self.changes.iter().filter(|it| !is_copy(&it.0)) {
             let path = self.node.layout.file(name);
             let path = path.display();
             match change {
                 Change::Create => writeln!(f, "Wrote {path}")?,
                 Change::Keep => writeln!(f, "Kept  {path}, which has the right content")?,
-                Change::ReplacePackaged => writeln!(
-                    f,
-                    "Wrote {path}, and renamed the package's unedited file to {PACKAGED_COPY}"
-                )?,
+                Change::Replace(suffix) => {
+                    writeln!(f, "Wrote {path}, and renamed the earlier file to {name}.{suffix}")?;
+                }
             }
         }
         writeln!(f)
@@ -49,20 +67,39 @@ impl Report<'_> {
     fn access(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let NewNode { host_name, layout, .. } = self.node;
         let Ports { submission, tls, .. } = self.node.ports;
-        writeln!(
-            f,
-            "Clients submit mail to {host_name}, on port {submission} (STARTTLS) or {tls} (TLS).\n\
-             The certificate is self-signed, so they must trust {}.",
-            layout.file(CERTIFICATE_FILE).display()
-        )?;
-        match self.role {
-            Role::First { password, .. } => writeln!(
+        let certificate = layout.file(CERTIFICATE_FILE);
+        if let Role::First { password, .. } = self.role {
+            return writeln!(
                 f,
-                "Save the password now, because only its hash is stored:\n\n\
-                 User:     {USER}\nPassword: {password}\n"
-            ),
-            Role::Joining { .. } => writeln!(f, "The users and DKIM keys are the cluster's.\n"),
+                "Clients submit mail to {host_name}, on port {submission} (STARTTLS) or {tls} (TLS).\n\
+                 The certificate is self-signed, so they must trust {}.\n\
+                 Save the password now, because only its hash is stored:\n\n\
+                 User:     {USER}\nPassword: {password}\n",
+                certificate.display()
+            );
         }
+        let listeners =
+            self.config.listeners.iter().map(|it| {
+                format!("{}{}", it.address, if it.immediate_tls { " (TLS)" } else { "" })
+            });
+        let listeners = Vec::from_iter(listeners).join(", ");
+        if !listeners.is_empty() {
+            writeln!(f, "The node listens for SMTP on {listeners}.")?;
+        }
+        if self.changes.iter().any(|it| it.0 == CERTIFICATE_FILE) {
+            writeln!(
+                f,
+                "Clients that use TLS must trust the self-signed {}.",
+                certificate.display()
+            )?;
+        }
+        if layout.spool.join("store").exists() {
+            writeln!(f, "It keeps the queued mail in {}.", layout.spool.display())?;
+        }
+        if matches!(self.role, Role::Joining { .. }) {
+            writeln!(f, "The users, DKIM keys and rules for clients are the cluster's.")?;
+        }
+        writeln!(f)
     }
 
     fn next_commands(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -73,6 +110,12 @@ impl Report<'_> {
             let (expiry, file) = (token.expires_at, layout.file(TOKEN_FILE));
             let file = file.display();
             writeln!(f, "The token expires at {expiry}. After that, put a new one into {file}.")?;
+        }
+        if self.zone.is_empty() {
+            writeln!(
+                f,
+                "Stop the program that has this server's ports now, or move its listeners."
+            )?;
         }
         if layout.is_service {
             writeln!(f, "Then start the node and check it:\n\n  systemctl enable --now mtad")?;
@@ -88,8 +131,31 @@ impl Report<'_> {
         match self.role {
             Role::First { .. } => writeln!(f, "  {mtactl} doctor\n  {mtactl} send-test ADDRESS"),
             Role::Joining { .. } => writeln!(f, "  {mtactl} cluster status"),
+            Role::Migrating if self.others.is_empty() => writeln!(f, "  {mtactl} doctor"),
+            Role::Migrating => self.cluster(f, &mtactl),
         }?;
-        self.web(f, &mtactl)
+        if matches!(self.role, Role::First { .. }) { self.web(f, &mtactl) } else { Ok(()) }
+    }
+
+    fn cluster(&self, f: &mut Formatter<'_>, mtactl: &str) -> fmt::Result {
+        let (layout, mtad) = (&self.node.layout, program("mtad"));
+        let [out, config] = [layout.directory.clone(), layout.file(CONFIG_FILE)]
+            .map(|path| shell_word(&path.to_string_lossy()));
+        let member = self.config.server.reached_at().unwrap_or_default();
+        writeln!(
+            f,
+            "  {mtactl} cluster init --config {config}\n\n\
+             On each other server, use a new token from `{mtactl} cluster token`,\n\
+             and a --host-name under which the nodes reach that server. Then start its node:\n"
+        )?;
+        self.others.iter().try_for_each(|name| {
+            let name = if name.contains('.') { name } else { "HOST" };
+            writeln!(
+                f,
+                "  {mtad} init --from /etc/pmta/config --join {member} --token TOKEN \
+                 --host-name {name} --out {out}"
+            )
+        })
     }
 
     fn web(&self, f: &mut Formatter<'_>, mtactl: &str) -> fmt::Result {

@@ -1,32 +1,80 @@
 //! The text of a new node's configuration files.
 
-use std::net::SocketAddr;
-use std::path::Path;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 
+use convoy_config::source::quoted;
+use convoy_config::split::CLUSTER_FILE;
 use convoy_proto::format::shell_word;
 
 use super::keys::DkimKey;
 use super::layout::{CERTIFICATE_FILE, CONFIG_FILE, DKIM_FILE, KEY_FILE, TOKEN_FILE, ZONE_FILE};
 use super::new_node::{NewNode, Role, USER};
 use super::options::Ports;
-use super::web_ports::WebPorts;
 
-pub(super) fn config(node: &NewNode, role: &Role) -> String {
-    let own = node_settings(node);
-    let rest = match role {
-        Role::First { domain, password_hash, .. } => {
-            shared_settings(node, domain, password_hash.as_str())
-        }
-        Role::Joining { member, .. } => join_settings(node, member),
-    };
-    format!(
-        "\
+/// What a new node's file has besides the shared settings.
+pub(super) struct Own {
+    /// The lines of the listeners, if they are a member's.
+    pub(super) listeners: Option<String>,
+    pub(super) has_certificate: bool,
+    pub(super) sealing_key: Option<PathBuf>,
+}
+
+const TITLE: &str = "\
 # Written by `mtad init`. `mtad --check-config FILE` validates a configuration, and `man mtad.conf`
 # describes every directive.
 
-{own}
+# ---- Settings of this node. Apply changes with `mtactl reload`.
+";
+
+pub(super) fn config(node: &NewNode, role: &Role, own: &Own) -> String {
+    let (host_name, console) = (&node.host_name, node.web.console);
+    let Ports { smtp, submission, tls, .. } = node.ports;
+    let [smtp, submission, tls, http] = [smtp, submission, tls, 80].map(|port| socket(node, port));
+    let listeners = own.listeners.clone().unwrap_or_else(|| {
+        format!(
+            "\
+# The first two ports offer STARTTLS, and the third uses implicit TLS.
+smtp-listener {smtp}
+smtp-listener {submission}
+smtp-listener {tls} tls=yes
+"
+        )
+    });
+    let [certificate, key] =
+        [CERTIFICATE_FILE, KEY_FILE].map(|name| quoted(&node.layout.file(name)));
+    let certificate = format!(
+        "
+# A self-signed certificate. Replace the files, or enable ACME here and in the shared settings.
+smtp-server-tls-certificate {certificate}
+smtp-server-tls-key {key}
+#acme-listener {http}
+"
+    );
+    let certificate = if own.has_certificate { &certificate } else { "" };
+    let rest = rest(node, role, own.sealing_key.as_deref(), &|_| false);
+    format!(
+        "{TITLE}
+host-name {host_name}
+
+{listeners}{certificate}
+# The web console.
+http-mgmt-port {console}
+
 {rest}"
     )
+}
+
+/// The file of a node that has the `own` settings of an existing server, which `sets` some
+/// directives.
+pub(super) fn migrated(
+    (node, role): (&NewNode, &Role),
+    own: &str,
+    sealing_key: Option<&Path>,
+    sets: &dyn Fn(&str) -> bool,
+) -> String {
+    let name = (!sets("host-name")).then(|| format!("host-name {}\n", node.host_name));
+    format!("{TITLE}\n{}{own}\n{}", name.unwrap_or_default(), rest(node, role, sealing_key, sets))
 }
 
 pub(super) fn dkim(domain: &str, key: &DkimKey) -> String {
@@ -39,50 +87,60 @@ domain-key-inline {selector} {domain} {private}
     )
 }
 
-fn node_settings(node: &NewNode) -> String {
-    let NewNode { host_name, layout, .. } = node;
-    let Ports { smtp, submission, tls, cluster } = node.ports;
-    let WebPorts { console, metrics } = node.web;
-    let socket = |port| match node.address {
-        Some(address) => SocketAddr::new(address, port).to_string(),
-        None => format!("0.0.0.0:{port}"),
-    };
-    // The other nodes reach a listener on a specific address at that address.
-    let reached_at =
-        node.address.map_or_else(|| format!("{host_name}:{cluster}"), |_| socket(cluster));
-    let [smtp, submission, tls, cluster, http] = [smtp, submission, tls, cluster, 80].map(socket);
-    let [certificate, key] = [CERTIFICATE_FILE, KEY_FILE].map(|name| quoted(&layout.file(name)));
+fn socket(node: &NewNode, port: u16) -> SocketAddr {
+    SocketAddr::new(node.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port)
+}
+
+/// The node's place in a cluster, its paths, and where its shared settings are.
+fn rest(
+    node: &NewNode,
+    role: &Role,
+    sealing_key: Option<&Path>,
+    sets: &dyn Fn(&str) -> bool,
+) -> String {
+    let (NewNode { host_name, layout, web, .. }, port) = (node, node.ports.cluster);
+    let (listener, mut text) = (socket(node, port), String::new());
+    if !sets("cluster-listener") {
+        // The other nodes reach a listener on a specific address at that address.
+        let address =
+            node.address.map_or_else(|| format!("{host_name}:{port}"), |_| listener.to_string());
+        text += &format!(
+            "\
+# For the other nodes of a cluster. The port is not served until this node is a member of one.
+cluster-listener {listener}
+cluster-address {address}
+
+"
+        );
+    }
+    if !sets("health-listener") {
+        text += &format!("# Prometheus metrics at /metrics.\nhealth-listener {}\n\n", web.metrics);
+    }
+    if let Some(path) = sealing_key {
+        text += "# The key that encrypts the cluster's secrets. Keep a copy apart from backups.\n";
+        text += &format!("sealing-key-file {}\n\n", quoted(path));
+    }
     let [spool, log, logs, admin_socket] =
-        [&layout.spool, &layout.logs.join("mtad.log"), &layout.logs, &layout.socket]
+        [&layout.spool, &layout.logs.join("mtad.log"), layout.accounting(), &layout.socket]
             .map(|path| quoted(path));
+    let shared = match role {
+        Role::First { domain, password_hash, .. } => {
+            shared_settings(node, domain, password_hash.as_str())
+        }
+        Role::Joining { member, .. } => join_settings(node, member),
+        Role::Migrating => format!("{}\ninclude {CLUSTER_FILE}\n", shared_title(node)),
+    };
+    format!(
+        "{text}spool {spool}\nlog-file {log}\nacct-directory {logs}\nadmin-socket {admin_socket}\n\n{shared}"
+    )
+}
+
+fn shared_title(node: &NewNode) -> String {
+    let path = shell_word(&node.layout.file(CONFIG_FILE).to_string_lossy());
     format!(
         "\
-# ---- Settings of this node. Apply changes with `mtactl reload`.
-
-host-name {host_name}
-
-# The first two ports offer STARTTLS, and the third uses implicit TLS.
-smtp-listener {smtp}
-smtp-listener {submission}
-smtp-listener {tls} tls=yes
-
-# A self-signed certificate. Replace the files, or enable ACME here and in the shared settings.
-smtp-server-tls-certificate {certificate}
-smtp-server-tls-key {key}
-#acme-listener {http}
-
-# For the other nodes of a cluster. The port is not served until this node is a member of one.
-cluster-listener {cluster}
-cluster-address {reached_at}
-
-# The web console, and Prometheus metrics at /metrics.
-http-mgmt-port {console}
-health-listener {metrics}
-
-spool {spool}
-log-file {log}
-acct-directory {logs}
-admin-socket {admin_socket}
+# ---- Shared settings. Apply changes with `mtactl reload` or, after `mtactl cluster init`, with:
+#   mtactl config push --shared-part {path}
 "
     )
 }
@@ -101,14 +159,11 @@ cluster-join {member} {token_file}
 
 fn shared_settings(node: &NewNode, domain: &str, password_hash: &str) -> String {
     let host_name = &node.host_name;
-    let path = shell_word(&node.layout.file(CONFIG_FILE).to_string_lossy());
+    let title = shared_title(node);
     let submission = submission_settings(password_hash);
     let (delivery, accounting) = (delivery_settings(domain), accounting_settings(domain));
     format!(
-        "\
-# ---- Shared settings. Apply changes with `mtactl reload` or, after `mtactl cluster init`, with:
-#   mtactl config push --shared-part {path}
-
+        "{title}
 postmaster postmaster@{domain}
 origin-domain {domain}
 
@@ -202,13 +257,4 @@ fn accounting_settings(domain: &str) -> String {
 #</bounce-processor>
 "
     )
-}
-
-/// A path as one argument of a directive.
-fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        return text.into_owned();
-    }
-    format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""))
 }

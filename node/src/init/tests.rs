@@ -22,6 +22,20 @@ fn options(out: &Path, more: &str) -> InitOptions {
     Command::try_parse_from(words).unwrap().options
 }
 
+/// A member that has a sealing key, and listeners on all addresses and on a floating one.
+fn member(_: &str, _: &JoinToken) -> Result<convoy_proto::join::PreviewReply> {
+    Ok(convoy_proto::join::PreviewReply {
+        sealing_key: "1".repeat(64).into(),
+        listeners: Some("smtp-listener 0/0:2600\nsmtp-listener 192.0.2.9:26 tls=yes\n".into()),
+        floating_addresses: vec!["192.0.2.9".into()],
+        ..Default::default()
+    })
+}
+
+fn initialize(options: &InitOptions) -> Result<String> {
+    super::initialize(options, member)
+}
+
 fn first(out: &Path) -> InitOptions {
     options(out, "--domain example.com")
 }
@@ -39,7 +53,7 @@ fn node(out: &str) -> NewNode {
 }
 
 #[track_caller]
-fn load_without_diagnostics(directory: &Path) -> convoy_config::Config {
+fn load_without_diagnostics(directory: &Path) -> Config {
     let checked = check::read(&directory.join(CONFIG_FILE), None);
     assert!(checked.diagnostics.is_empty(), "{:#?}", checked.diagnostics);
     checked.config.unwrap()
@@ -107,11 +121,38 @@ fn a_refusal_writes_nothing() {
 }
 
 #[test]
-fn a_node_with_a_queue_is_not_configured_to_join() {
+fn a_node_that_joins_gets_the_listeners_and_the_sealing_key_and_keeps_its_own_key() {
     let place = tempfile::tempdir().unwrap();
-    fs::create_dir_all(place.path().join("spool/store/x")).unwrap();
-    let error = initialize(&joining(place.path(), Timestamp(u64::MAX))).unwrap_err();
-    assert!(error.to_string().contains("empty spool"), "{error}");
+    fs::write(place.path().join("sealing.key"), "2".repeat(64)).unwrap();
+    let report = initialize(&joining(place.path(), Timestamp(u64::MAX))).unwrap();
+    assert!(report.contains("SMTP on 0.0.0.0:2600, 192.0.2.9:26 (TLS)."), "{report}");
+    let keys = fs::read_to_string(place.path().join("sealing.key")).unwrap();
+    assert_eq!(keys, format!("{}\n{}", "1".repeat(64), "2".repeat(64)));
+}
+
+#[test]
+fn each_servers_files_are_read_from_its_copy_and_a_disagreement_writes_nothing() {
+    let place = tempfile::tempdir().unwrap();
+    let write = |n: u8, limit: u8| {
+        let directory = place.path().join(format!("mx{n}"));
+        fs::create_dir_all(directory.join("d")).unwrap();
+        let own = format!("<virtual-mta v{n}>\ndomain-key s,*,/etc/pmta/key\n</virtual-mta>\n");
+        let main = format!("include /etc/pmta/d/*\n<domain *>\nmax-smtp-out {limit}\n</domain>\n");
+        for (name, text) in [("config", main), ("d/own", own), ("key", format!("key {n}"))] {
+            fs::write(directory.join(name), text).unwrap();
+        }
+        directory.join("config").display().to_string()
+    };
+    let out = place.path().join("out");
+    let run =
+        |limit| initialize(&options(&out, &format!("--from {} {}", write(1, 5), write(2, limit))));
+    assert!(run(6).is_err() && !out.exists());
+    assert!(run(5).unwrap().contains("--host-name HOST"));
+    let config = convoy_config::load(&out.join(CONFIG_FILE), &convoy_config::SystemFiles).config;
+    let config = config.unwrap();
+    let key = |vmta| fs::read_to_string(&config.domain_keys.of(vmta).next().unwrap().file.path);
+    assert_eq!([key("v1").unwrap(), key("v2").unwrap()], ["key 1", "key 2"]);
+    assert!(out.join("nodes/server2.conf").exists());
 }
 
 #[test]
@@ -121,7 +162,7 @@ fn the_paths_of_the_service_are_those_of_the_unit_and_the_package() {
     assert!(unit.contains(&format!("--config {}\n", node.layout.file(CONFIG_FILE).display())));
     let Layout { spool, logs, .. } = &node.layout;
     assert!(unit.contains(&format!("ReadWritePaths={} {} ", spool.display(), logs.display())));
-    let packaged = convoy_config::Config::from_text(directory::PACKAGED).unwrap().server;
+    let packaged = Config::from_text(directory::PACKAGED).unwrap().server;
     assert_eq!((spool, &node.layout.socket), (&packaged.spool, &packaged.admin_socket));
 }
 
@@ -151,7 +192,8 @@ fn the_console_and_the_metrics_get_free_ports_that_differ_between_nodes() {
 
 #[test]
 fn an_address_record_is_filled_in_only_if_there_is_one_candidate() {
-    let (node, role) = (node("/x"), Role::new(&joining(Path::new("x"), Timestamp(u64::MAX))));
+    let (node, role) =
+        (node("/x"), Role::new(&joining(Path::new("x"), Timestamp(u64::MAX)), member));
     let role = role.unwrap();
     let records = |addresses: &str| -> Vec<String> {
         let addresses: Vec<_> = addresses.split(' ').map(|text| text.parse().unwrap()).collect();
@@ -167,6 +209,6 @@ fn an_address_record_is_filled_in_only_if_there_is_one_candidate() {
 
 #[test]
 fn a_host_that_is_named_like_the_domain_gets_one_spf_record() {
-    let role = Role::new(&options(Path::new("x"), "--domain mx1.example.com")).unwrap();
+    let role = Role::new(&options(Path::new("x"), "--domain mx1.example.com"), member).unwrap();
     assert_eq!(dns_records::zone(&node("/x"), &role, &[]).matches("v=spf1").count(), 1);
 }

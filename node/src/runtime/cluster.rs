@@ -5,6 +5,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod dedup;
 pub(crate) mod description;
 pub(crate) mod duplicates;
+pub(crate) mod former;
 pub(crate) mod in_doubt;
 pub(crate) mod join;
 pub(crate) mod lost_spool;

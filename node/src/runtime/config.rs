@@ -6,7 +6,7 @@ pub(crate) mod diagnostic;
 mod dsn_template;
 mod readable;
 pub(crate) mod reload;
-mod sealing_key;
+pub(crate) mod sealing_key;
 pub(super) mod sink_file;
 pub mod split;
 pub(crate) mod versions;

@@ -52,8 +52,8 @@ use super::cluster::admission::Admission;
 use super::cluster::bootstrap::{self, BootstrapAdapter, ClusterListenerState};
 use super::cluster::description::Describer;
 use super::cluster::reconciler::{ReconcilerTasks, new_reconciler};
-use super::cluster::shared_tls;
 use super::cluster::tls_policies::TlsAdapter;
+use super::cluster::{former, shared_tls};
 use super::config::certificates::{CertificateState, CertificateWatcher};
 use super::config::reload::Reloader;
 use super::log::Log;
@@ -358,6 +358,7 @@ impl Services {
     ) -> Self {
         let _inside = components.runtime.enter();
         let cluster_rpc = ClusterRpc::start(ClusterRpcDeps {
+            path: controls.reloader.path.clone(),
             config: Arc::clone(&components.config),
             credentials: Arc::clone(&components.credentials),
             queue: Arc::clone(&components.queue),
@@ -507,8 +508,12 @@ fn spawn_readiness(
     let open = readiness::open(Arc::clone(queue), Arc::clone(ingress), Arc::clone(admission));
     let report = readiness::report(Arc::clone(ingress), Arc::clone(admin_ports));
     let start = readiness::complete_start(queue.health());
+    let spool = components.started_with.server.spool.clone();
+    let (has_state, import) = former::import::start(&spool, admin_ports, queue);
+    tasks.until_shutdown.push(components.runtime.spawn(import));
     tasks.until_shutdown.push(components.runtime.spawn(async move {
         signal.notified().await;
+        has_state.await;
         tokio::join!(open, report, start);
     }));
     announced

@@ -2,4 +2,5 @@
 
 pub(crate) mod export;
 pub(crate) mod force_new_cluster;
+mod pickup_files;
 pub(crate) mod salvage;

@@ -24,6 +24,7 @@ mod load_balancer;
 mod lost_spool;
 mod machines;
 mod message_events;
+mod migration;
 mod notifications;
 mod outcomes;
 mod overview;

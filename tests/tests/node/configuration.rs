@@ -62,9 +62,13 @@ async fn conflicting_settings_are_reported_wherever_a_configuration_is_loaded() 
     let (good, said) = check_config(directory.path(), &format!("{shared}{listener}")).await?;
     ensure!(good && said.contains(&format!("checked:5:2: {warning}")), "{said}");
 
-    let node = Node::start(directory.path(), &format!("{shared}{listener}")).await?;
-    let said = node.mtactl(&["reload"]).await?;
-    ensure!(said.contains(warning), "{said}");
+    let node = Node::start(directory.path(), listener).await?;
+    let config = directory.path().join("config");
+    std::fs::write(&config, std::fs::read_to_string(&config)? + shared)?;
+    for is_new in [true, false] {
+        let said = node.mtactl(&["reload"]).await?;
+        ensure!(said.contains(warning) == is_new, "{said}");
+    }
     let file = directory.path().join("cluster.conf");
     std::fs::write(&file, shared)?;
     let said = node.mtactl(&["config", "push", &file.display().to_string()]).await?;
@@ -123,4 +127,22 @@ async fn a_closed_output_pipe_is_not_an_error() -> Result<()> {
     let (_, said) = try_run("sh", &["-c", &script]).await?;
     ensure!(said.trim().is_empty(), "unexpected output:\n{said}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reload_moves_a_listener_between_all_addresses_and_one() -> Result<()> {
+    let (directory, port) = (TempDir::new()?, convoy_tests::programs::free_port()?);
+    let node = Node::start(directory.path(), &format!("smtp-listener 0/0:{port}\n")).await?;
+    let config = directory.path().join("config");
+    let before = std::fs::read_to_string(&config)?;
+    let is_open = |host| {
+        std::net::TcpStream::connect((std::net::Ipv4Addr::new(127, 0, 0, host), port)).is_ok()
+    };
+    for (address, is_all) in [("127.0.0.2", false), ("0/0", true)] {
+        std::fs::write(&config, before.replace("0/0", address))?;
+        node.mtactl(&["reload"]).await?;
+        let has_moved = async || (is_open(2) && is_open(3) == is_all).then_some(());
+        convoy_tests::node::eventually("the move", has_moved).await?;
+    }
+    node.stop().await
 }

@@ -242,13 +242,14 @@ async fn three_nodes_share_the_user_and_the_key_and_work_without_the_first() -> 
     ensure!(said.ends_with("\nVersion 2 is active: 3 nodes run with it.\n"), "{said}");
     ensure!(said.lines().count() == 2 && said.contains("name-server"), "{said}");
 
-    // A push of the node's file says that it drops what was pushed from another file.
+    // A push of the node's file must not undo what was pushed from another file.
     let other = first.directory.join("other.conf");
     let shown = mx1.mtactl(&["config", "show", "--secrets"]).await?;
     std::fs::write(&other, shown + "<domain slow.example>\n max-smtp-out 1\n</domain>\n")?;
     mx1.mtactl(&["config", "push", &other.to_string_lossy()]).await?;
-    let said = mx1.mtactl(&["config", "push", "--shared-part", &first.config()]).await?;
-    ensure!(said.contains("(other.conf)") && said.contains("config rollback 3"), "{said}");
+    let stale = mx1.mtactl(&["config", "push", "--shared-part", &first.config()]).await;
+    let said = stale.err().context("the push has undone another")?.to_string();
+    ensure!(said.contains("+<domain slow.example>"), "{said}");
 
     mx1.stop().await?;
     std::fs::remove_dir_all(first.directory.join("spool"))?;

@@ -65,6 +65,39 @@ async fn delivered(sink: &Sink, to: &str) -> Result<Received> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn mail_and_lists_leave_convoy_as_files_that_another_server_reads() -> Result<()> {
+    let (sink, old) = (Sink::start(Behaviour::new(Tls::NotOffered)).await?, TempDir::new()?);
+    let at = |name: &str| old.path().join(name).display().to_string();
+    let source = |name| {
+        format!(
+            "<source {name}>\n always-allow-relaying yes\n require-auth no\n process-x-job yes\n\
+             process-x-virtual-mta yes\n</source>\n\
+             <virtual-mta bulk>\n host-name bulk.example\n</virtual-mta>\n"
+        )
+    };
+    let node = start(old.path(), &sink, &source("127.0.0.1")).await?;
+    node.mtactl(&["pause", "queue", "*/*"]).await?;
+    node.submit("ann@example.org", "x-virtual-mta: bulk\nx-receiver: eve@example.org\n").await?;
+    node.submit("held@example.org", "").await?;
+    node.mtactl(&["list", "--rcpt", "held@example.org", "--hold"]).await?;
+    node.mtactl(&["tenant", "create", "acme"]).await?;
+    node.mtactl(&["suppress", "add", "--tenant", "acme", "gone@example.org"]).await?;
+    node.mtactl(&["suppress", "export", "--all-lists", &at("lists")]).await?;
+    ensure!(std::fs::read_to_string(at("lists/tenant-acme.csv"))?.contains("gone@example.org"));
+    node.stop().await?;
+    let arguments = ["--config", &at("config"), "--export-pickup", &at("mail")];
+    run(&program("mtad").to_string_lossy(), &arguments).await?;
+
+    let new = TempDir::new()?;
+    let pickup = format!("pickup {} {}\n{}", at("mail"), at("lists"), source("{pickup}"));
+    let node = start(new.path(), &sink, &pickup).await?;
+    let message = delivered(&sink, "ann@").await?;
+    ensure!(message.recipients.len() == 1 && message.helo.contains("bulk.example"));
+    ensure!(std::fs::read_dir(at("mail/held"))?.count() == 1 && sink.messages().len() == 1);
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cron_and_php_send_through_msmtp_as_the_postfix_guide_says() -> Result<()> {
     let (sink, directory) = (Sink::start(Behaviour::new(Tls::NotOffered)).await?, TempDir::new()?);
     let lines = format!(

@@ -84,6 +84,37 @@ async fn a_pushed_configuration_applies_at_once_and_after_a_restart() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn one_file_is_changed_alone_and_no_push_undoes_that() -> Result<()> {
+    let directory = TempDir::new()?;
+    let node = node(&directory).await?;
+    let at = |name: &str| directory.path().join(name).display().to_string();
+    let (whole, saved, part) = (at("cluster.conf"), at("saved"), at("part"));
+    node.mtactl(&["config", "push", &whole]).await?;
+    let name = "conf.d/limits.conf";
+    std::fs::write(&saved, node.mtactl(&["config", "get", name]).await?)?;
+
+    std::fs::write(&part, limit(9))?;
+    node.mtactl(&["config", "put", name, &part]).await?;
+    ensure!(in_force(&node).await?.contains("max-smtp-out 9"));
+    for stale in [&["config", "push", &whole][..], &["config", "put", name, &saved]] {
+        let said = refused(&node, stale).await?;
+        ensure!(said.contains("+ max-smtp-out 9") && said.contains("on version 1"), "{said}");
+    }
+    std::fs::write(&part, "<virtual-mta sold>\n</virtual-mta>\n")?;
+    node.mtactl(&["config", "put", "customers/a.conf", &part]).await?;
+    node.mtactl(&["show", "settings", "x.example/sold"]).await?;
+    node.mtactl(&["config", "delete", "customers/a.conf"]).await?;
+    ensure!(node.mtactl(&["config", "get"]).await? == format!("cluster.conf\n{name}\n"));
+    ensure!(
+        node.mtactl(&["config", "diff", "2", "4"]).await?.lines().all(|it| !it.starts_with('+'))
+    );
+
+    node.mtactl(&["config", "push", &whole, "--force"]).await?;
+    ensure!(in_force(&node).await?.contains("max-smtp-out 7"));
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_push_changes_nothing() -> Result<()> {
     let directory = TempDir::new()?;
     let node = node(&directory).await?;

@@ -24,6 +24,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("node/crates/admin/src/rpc/redaction.rs", "masks any text, and keeps commands whole"),
     ("node/crates/presentation/src/redact.rs", "masks the lines of log files"),
     ("ctl/src/commands/top/view.rs", "wraps any text, and keeps commands whole"),
+    ("ctl/src/commands/config/stamp.rs", "reads the version that a saved file names"),
     ("ctl/src/cli/suggest.rs", "fills in its own templates"),
     ("node/crates/message/src/report/", "reads the bounces that other servers write"),
     ("node/crates/admin/src/queues/state/derive.rs", "reads the status code in a server's reply"),

@@ -32,7 +32,7 @@ pub(super) async fn tokens(
 fn join_instructions(reply: &proto::ClusterTokenReply) -> String {
     let address = &reply.address;
     format!(
-        "Each token admits one node with an empty spool, until {}. To configure a new node:\n  \
+        "Each token admits one node, until {}. To configure a new node:\n  \
          mtad init --join {address} --token TOKEN --host-name NAME --out /etc/convoy\n\
          To start a node that has its own configuration:\n  \
          mtad --config FILE --join {address} --token TOKEN\n",

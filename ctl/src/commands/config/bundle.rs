@@ -22,6 +22,10 @@ pub(crate) struct BundleBuilder {
     /// The names of the files that have been looked for.
     names: HashSet<String>,
     remaining_bytes: u64,
+    /// The version that the main file names; 0 if it names none.
+    pub(crate) base_version: u64,
+    /// This machine's name, and the path of the main file.
+    pub(crate) origin: String,
 }
 
 impl BundleBuilder {
@@ -32,12 +36,17 @@ impl BundleBuilder {
             Some(_) | None => PathBuf::from("."),
         };
         let (bundle, names) = Default::default();
-        let mut gathered = Self { root, bundle, names, remaining_bytes: LARGEST };
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let path = std::path::absolute(file).ok().filter(|_| file != Path::new("-"));
+        let origin = format!("{}:{}", host.trim(), path.as_deref().unwrap_or(file).display());
+        let mut gathered =
+            Self { root, bundle, names, remaining_bytes: LARGEST, base_version: 0, origin };
         let name = match file.file_name() {
             Some(name) if file != Path::new("-") => name.to_string_lossy().into_owned(),
             Some(_) | None => "stdin".to_owned(),
         };
-        let text = gathered.text(file)?.ok_or_else(|| not_found(file))?;
+        let mut text = gathered.text(file)?.ok_or_else(|| not_found(file))?;
+        gathered.base_version = super::stamp::take(&mut text);
         gathered.names.insert(name.clone());
         gathered.bundle.files.push(ConfigFile { name, text });
         Ok(gathered)

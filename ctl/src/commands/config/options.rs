@@ -11,8 +11,14 @@ const PUSH_EXAMPLES: &str = "Examples:
 
 Every node checks the file together with its local file, which holds the machine-specific settings
 (listeners, spool, log). If any node finds an error, nothing is changed. Included files are read by
-mtactl and sent along; certificates and other referenced files must exist on every node.
-`mtad --split-config FILE --out DIR` extracts such a file from a complete configuration.";
+mtactl and sent along, and the nodes get sealed copies of keys, certificates and other named files.
+A push that would undo a later change is refused, and shows that change.";
+
+const PUT_EXAMPLES: &str = "Examples:
+  mtactl config put customers/acme.conf acme.conf --dry-run
+  generate-customer | mtactl config put customers/acme.conf -
+
+The other files stay as they are. If no line includes a new file, the main file gets one.";
 
 const DIFF_EXAMPLES: &str = "Examples:
   mtactl config diff
@@ -35,13 +41,45 @@ pub(crate) enum Config {
         file: Option<PathBuf>,
     },
     /// Apply a configuration to all nodes, provided that every node accepts it
-    #[command(after_help = PUSH_EXAMPLES)]
+    // The aliases keep abbreviations that would otherwise also match `put` and `delete`.
+    #[command(after_help = PUSH_EXAMPLES, aliases = ["p", "pu"])]
     Push {
         /// File to push, read locally with all its includes; - for standard input
         file: PathBuf,
         /// The file is a node's complete configuration: leave out its node-local settings
         #[arg(long)]
         shared_part: bool,
+        /// Push even if that undoes changes from elsewhere
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        options: PushOptions,
+    },
+    /// Print one file of the shared configuration, or the names of all
+    #[command(after_help = "Examples:\n  mtactl config get\n  mtactl config get \
+                            customers/acme.conf --secrets > acme.conf")]
+    Get {
+        /// The file's name in the configuration
+        name: Option<String>,
+        /// Show passwords instead of hiding them
+        #[arg(long)]
+        secrets: bool,
+    },
+    /// Add or replace one file of the shared configuration, provided that every node accepts it
+    #[command(after_help = PUT_EXAMPLES)]
+    Put {
+        /// The file's name in the configuration
+        name: String,
+        /// The local file with its text; - for standard input
+        file: PathBuf,
+        #[command(flatten)]
+        options: PushOptions,
+    },
+    /// Delete one file of the shared configuration, provided that every node accepts that
+    #[command(after_help = "Examples:\n  mtactl config delete customers/acme.conf --dry-run")]
+    Delete {
+        /// The file's name in the configuration
+        name: String,
         #[command(flatten)]
         options: PushOptions,
     },
@@ -68,7 +106,7 @@ pub(crate) enum Config {
         secrets: bool,
     },
     /// Show the differences between two versions, or between a version and a file
-    #[command(after_help = DIFF_EXAMPLES)]
+    #[command(after_help = DIFF_EXAMPLES, alias = "d")]
     Diff {
         /// Up to two versions or files. A single version or file is compared with the active
         /// version; with no argument, the active version is compared with the previous one
@@ -80,7 +118,7 @@ pub(crate) enum Config {
     },
 }
 
-/// Options shared by `config push` and `config rollback`.
+/// Options of the commands that activate a new version.
 #[derive(Args, Debug)]
 pub(crate) struct PushOptions {
     /// Reason for the change, shown by `config history`

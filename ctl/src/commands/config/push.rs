@@ -1,5 +1,6 @@
 //! The `config push` and `config rollback` commands.
 
+use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
 use convoy_proto::admin::{
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::bundle::BundleBuilder;
 use super::options::PushOptions;
-use super::{effects, finding_json, line};
+use super::{effects, finding_json, line, stamp};
 use crate::client::Client;
 use crate::commands::CommandStatus;
 use crate::error::Error;
@@ -21,18 +22,50 @@ pub(crate) async fn push(
     mut client: Client,
     output: &Output,
     file: &Path,
-    shared_part: bool,
+    (shared_part, force): (bool, bool),
     options: PushOptions,
 ) -> CommandStatus {
     let request = ConfigPushRequest {
-        bundle: None,
         comment: options.comment.unwrap_or_default(),
         dry_run: options.dry_run,
         skip_unreachable: options.skip_unreachable,
         shared_part,
+        force,
+        ..ConfigPushRequest::default()
     };
-    let reply = send(&mut client, &mut BundleBuilder::begin(file)?, &request).await?;
+    let mut gathered = BundleBuilder::begin(file)?;
+    let mut reply = send(&mut client, &mut gathered, &request).await?;
+    let is_unknown = reply.outcome() == ConfigOutcome::Outdated && reply.base_version == 0;
+    if is_unknown && !options.dry_run && !output.is_machine_readable() && is_confirmed(&reply) {
+        let request = ConfigPushRequest { base_version: reply.version, ..request };
+        reply = send(&mut client, &mut gathered, &request).await?;
+    }
+    if is_active(&reply) && !options.dry_run {
+        stamp::update(file, gathered.base_version, reply.version);
+    }
     print_result(output, &reply)
+}
+
+/// Whether the pushed files are now those of the active version.
+pub(super) fn is_active(reply: &ConfigPushReply) -> bool {
+    matches!(reply.outcome(), ConfigOutcome::Pushed | ConfigOutcome::Unchanged)
+}
+
+/// Asks the operator, if there is one, whether a file without a version may replace the active one.
+fn is_confirmed(reply: &ConfigPushReply) -> bool {
+    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        return false;
+    }
+    let (mut answer, version) = (String::new(), reply.version);
+    eprint!(
+        "{}Version {version} was pushed from elsewhere. Make these changes? [y/N] ",
+        diff(reply)
+    );
+    io::stdin().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&answer.trim())
+}
+
+fn diff(reply: &ConfigPushReply) -> String {
+    reply.diff.lines().map(|line| plain(&line.replace('\t', " ")) + "\n").collect()
 }
 
 /// Sends the request with the gathered files, and adds the included files that the node asks for.
@@ -42,7 +75,14 @@ pub(crate) async fn send(
     request: &ConfigPushRequest,
 ) -> Result<ConfigPushReply, Error> {
     loop {
-        let request = ConfigPushRequest { bundle: Some(gathered.bundle()), ..request.clone() };
+        let request = ConfigPushRequest {
+            bundle: Some(gathered.bundle()),
+            base_version: Some(request.base_version)
+                .filter(|it| *it > 0)
+                .unwrap_or(gathered.base_version),
+            origin: gathered.origin.clone(),
+            ..request.clone()
+        };
         let reply = client.config_push(request).await?.into_inner();
         if reply.missing.is_empty() {
             return Ok(reply);
@@ -89,6 +129,7 @@ pub(crate) fn data(reply: &ConfigPushReply) -> Value {
     json!({
         "outcome": outcome(reply),
         "version": reply.version,
+        "diff": reply.diff,
         "member": reply.members.iter().map(member_json).collect::<Vec<_>>(),
     })
 }
@@ -117,6 +158,16 @@ pub(crate) fn summary(reply: &ConfigPushReply) -> Result<String, String> {
         ConfigOutcome::Overtaken => Err(format!(
             "Nothing was changed: version {version} became active meanwhile. Compare with \
              `mtactl config diff FILE` and push again."
+        )),
+        ConfigOutcome::Outdated if reply.base_version == 0 => Err(format!(
+            "Nothing was changed: version {version} was pushed from elsewhere, and this file names \
+             no version that the cluster has. If all of the changes above are intended, add --force."
+        )),
+        ConfigOutcome::Outdated => Err(format!(
+            "Nothing was changed: this file is based on version {}, and would undo the changes \
+             above. Start again from version {version} with `mtactl config show --secrets` or \
+             `mtactl config get`, or copy them into the file and push it with --force.",
+            reply.base_version
         )),
         ConfigOutcome::Unspecified => {
             Err("mtad sent an outcome that this version of mtactl does not know".to_owned())
@@ -191,7 +242,7 @@ pub(crate) fn text(reply: &ConfigPushReply) -> String {
     for member in &reply.members {
         text += &state(member, reply);
     }
-    text
+    text + &diff(reply)
 }
 
 /// A line for a node that is unreachable or does not run the pushed version. Empty for other nodes.
@@ -221,6 +272,7 @@ fn outcome(reply: &ConfigPushReply) -> &'static str {
         ConfigOutcome::Unreachable => "unreachable",
         ConfigOutcome::Overtaken => "overtaken",
         ConfigOutcome::Unchanged => "unchanged",
+        ConfigOutcome::Outdated => "outdated",
         ConfigOutcome::Unspecified => "unknown",
     }
 }
@@ -247,8 +299,7 @@ mod tests {
     }
 
     fn reply(outcome: ConfigOutcome, members: Vec<ConfigMember>) -> ConfigPushReply {
-        let missing = Vec::new();
-        ConfigPushReply { missing, outcome: outcome.into(), version: 8, members }
+        ConfigPushReply { outcome: outcome.into(), version: 8, members, ..Default::default() }
     }
 
     fn error(line: u32, text: &str) -> Diagnostic {

@@ -67,7 +67,7 @@ pub(crate) async fn show(
     version: Option<u64>,
     secrets: bool,
 ) -> CommandStatus {
-    let request = ConfigShowRequest { version: version.unwrap_or(0), secrets };
+    let request = ConfigShowRequest { version: version.unwrap_or(0), secrets, file: String::new() };
     let reply = client.config_show(request).await?.into_inner();
     if reply.files.len() > 1 && reply.flattened.is_empty() && !output.is_machine_readable() {
         eprintln!(
@@ -76,7 +76,9 @@ pub(crate) async fn show(
              --json to get them separately"
         );
     }
-    Ok(output.verbatim(&render_show(&reply))?)
+    let mut answer = render_show(&reply);
+    answer.text = super::stamp::add(&answer.text, reply.version.unwrap_or_default().version);
+    Ok(output.verbatim(&answer)?)
 }
 
 /// Renders the configuration as one text that can be pushed again. If the node could not flatten

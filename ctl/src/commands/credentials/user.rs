@@ -250,13 +250,18 @@ fn revoked(reply: UserReply) -> CommandOutput {
 
 fn changed(mut reply: UserReply, verb: &str) -> CommandOutput {
     let (is_changed, password) = (reply.changed, std::mem::take(&mut reply.password));
-    let account = Account::from(reply);
+    let (warning, account) = (std::mem::take(&mut reply.warning), Account::from(reply));
     let name = &account.user.name;
     let message = match is_changed {
         true => format!("{verb} user {name}."),
         false => format!("Nothing was changed: user {name} is already in that state."),
     };
-    change_output(data(&account), is_changed, message, ("Password", password))
+    let mut answer = change_output(data(&account), is_changed, message, ("Password", password));
+    if !warning.is_empty() {
+        answer.message += &format!("\nWarning: {}.", plain(&warning));
+        answer.data["warning"] = warning.into();
+    }
+    answer
 }
 
 fn data(Account { user, options, is_configured }: &Account) -> Value {

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::entry;
 use super::entry::{counted, list_name};
 use super::transfer::{Download, MAX_ENTRIES};
+use crate::client::Connection;
 use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::plain;
@@ -62,18 +63,48 @@ pub(super) async fn export(
         }
         return write_csv(&mut download, &mut io::stdout(), |_| {}).await.map(drop);
     };
-    let failed = |error: io::Error| Error::file(&path, error);
-    let (mut file, mut progress) = (NewFile::create(&path).map_err(failed)?, Progress::new());
-    let report = move |count| progress.update(|| format!("{} written", counted(count)));
-    let written = match write_csv(&mut download, &mut file, report).await {
-        Err(Error::Output(error)) => Err(failed(error)),
-        written => written,
-    }?;
-    file.commit().map_err(failed)?;
+    let written = write_file(&mut download, &path).await?;
     let list = list_name(&download.tenant);
     let message = format!("Wrote {} from {list} to {}.", written.text(), path.display());
     let data = json!({"file": path.to_string_lossy(), "entries": written.entries});
     Ok(output.answer(&CommandOutput { text: String::new(), data, message })?)
+}
+
+pub(super) async fn export_all(
+    connection: Connection,
+    output: &Output,
+    directory: &Path,
+) -> CommandStatus {
+    if directory == Path::new("-") {
+        return Err(Error::Local("--all-lists needs a directory".to_owned()));
+    }
+    std::fs::create_dir_all(directory).map_err(|error| Error::file(directory, error))?;
+    let (mut text, mut files) = (String::new(), Vec::new());
+    for tenant in super::removal::lists(&connection).await? {
+        let name = if tenant.is_empty() { "global".to_owned() } else { format!("tenant-{tenant}") };
+        let path = directory.join(format!("{}.csv", name.replace('/', "-")));
+        let mut download = Download::new(connection.clone(), tenant.clone(), String::new());
+        let written = write_file(&mut download, &path).await?;
+        text += &plain(&format!("{}: {}", path.display(), written.text()));
+        text.push('\n');
+        files.push(
+            json!({"file": path.to_string_lossy(), "tenant": tenant, "entries": written.entries}),
+        );
+    }
+    let message = format!("Wrote {} list(s).", files.len());
+    Ok(output.answer(&CommandOutput { text, data: json!({"list": files}), message })?)
+}
+
+async fn write_file(download: &mut Download, path: &Path) -> Result<Written, Error> {
+    let failed = |error: io::Error| Error::file(path, error);
+    let (mut file, mut progress) = (NewFile::create(path).map_err(failed)?, Progress::new());
+    let report = move |count| progress.update(|| format!("{} written", counted(count)));
+    let written = match write_csv(download, &mut file, report).await {
+        Err(Error::Output(error)) => Err(failed(error)),
+        written => written,
+    }?;
+    file.commit().map_err(failed)?;
+    Ok(written)
 }
 
 /// The size of an export. An address can have several entries.

@@ -167,7 +167,7 @@ impl Counts {
 }
 
 /// The tenants of all lists, beginning with the empty name of the global list.
-async fn lists(connection: &Connection) -> Result<Vec<String>, Status> {
+pub(super) async fn lists(connection: &Connection) -> Result<Vec<String>, Status> {
     let mut client = TenantsClient::new(connection.clone());
     let (mut names, mut request) = (vec![String::new()], ListRequest::default());
     loop {

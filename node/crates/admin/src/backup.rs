@@ -5,6 +5,7 @@ mod check;
 mod controllers;
 mod dkim_keys;
 mod file;
+mod former;
 mod history;
 mod kind;
 mod later_changes;

@@ -51,7 +51,7 @@ services! {
         use convoy_proto::objects::PauseTarget;
         use convoy_proto::shaping::{ChangeReply, FixRequest, ResetRequest, ShowReply, ShowRequest};
         use crate::cluster::{audit, bootstrap, ca, members, upgrade};
-        use crate::config::{push, versions};
+        use crate::config::{edit, push, versions};
         use crate::diagnose::{check_sources, dkim, doctor, preflight, resolve, send_test, spf};
         use crate::node::{control, status, support};
         use crate::objects::{signing_keys::sealing, tenants};
@@ -192,6 +192,8 @@ services! {
         Admin: drain(DrainRequest) -> DrainReply, "drain" = control::drain(ports);
         Admin: config_push(ConfigPushRequest) -> ConfigPushReply, "config push"
             = push::push(ports, request, author);
+        Admin: config_edit(ConfigEditRequest) -> ConfigPushReply, "config"
+            = edit::edit(ports, request, author);
         Admin: config_rollback(ConfigRollbackRequest) -> ConfigPushReply, "config rollback"
             = push::rollback(ports, request, author);
         Admin: set_standing(SetStandingRequest) -> SetStandingReply, "cluster"

@@ -1,7 +1,9 @@
 //! Admin commands for the shared configuration: push, history and diff.
 
-pub(crate) mod bundles;
+pub(crate) mod basis;
+mod bundles;
 mod diff;
+pub(crate) mod edit;
 pub(crate) mod effects;
 pub mod floating;
 pub mod ineffective;

@@ -358,6 +358,11 @@ pub trait DeliveryPort: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// A few of the reasons for missing signatures since the last reload.
+    fn unsigned_reasons(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The DKIM keys that have signed since the previous call: `DOMAIN/SELECTOR` in lower case, and
     /// the DNS record that receivers need.
     fn take_used_keys(&self) -> Vec<(String, String)> {

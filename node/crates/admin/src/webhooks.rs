@@ -11,7 +11,7 @@ mod edit;
 mod pace;
 mod pauses;
 mod poster;
-mod secrets;
+pub(crate) mod secrets;
 mod sender;
 pub(crate) mod settings;
 mod skipped;

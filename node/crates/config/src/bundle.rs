@@ -46,6 +46,15 @@ pub enum BundleError {
     /// Two files have the same name.
     #[error("the configuration contains {0} twice")]
     Twice(String),
+    /// The name cannot be written in an `include`.
+    #[error(
+        "{0:?} is not the name of a configuration file: use at most 255 letters, digits and the \
+         characters - _ . @ /, without two dots in a row"
+    )]
+    BadName(String),
+    /// The main file was to be deleted.
+    #[error("{0} is the main file, which cannot be deleted")]
+    IsMain(String),
 }
 
 impl Bundle {
@@ -87,6 +96,52 @@ impl Bundle {
     #[must_use]
     pub fn into_files(self) -> Vec<(String, String)> {
         Arc::unwrap_or_clone(self.files)
+    }
+
+    /// The text of a file.
+    #[must_use]
+    pub fn file(&self, name: &str) -> Option<&str> {
+        self.files.iter().find(|it| it.0 == name).map(|it| &*it.1)
+    }
+
+    /// Replaces, adds or, without a `text`, removes a file. The main file gets an `include` for a
+    /// new file that no pattern matches, and loses that line again.
+    ///
+    /// # Errors
+    /// See [`BundleError`].
+    pub fn with_file(&self, name: &str, text: Option<String>) -> Result<Self, BundleError> {
+        let (mut files, line) = (self.files.to_vec(), format!("include {name}"));
+        let is_plain = |c: char| c.is_alphanumeric() || "-_.@/".contains(c);
+        match (files.iter().position(|it| it.0 == name), text) {
+            (Some(at), Some(text)) => files[at].1 = text,
+            (Some(0), None) => return Err(BundleError::IsMain(name.to_owned())),
+            (Some(at), None) => {
+                files.remove(at);
+                let lines = files[0].1.split_inclusive('\n');
+                files[0].1 = lines.filter(|it| it.trim() != line).collect();
+            }
+            (None, Some(_))
+                if !(1..256).contains(&name.len())
+                    || !name.chars().all(is_plain)
+                    || name.contains("..") =>
+            {
+                return Err(BundleError::BadName(name.to_owned()));
+            }
+            (None, Some(text)) => {
+                let options =
+                    glob::MatchOptions { require_literal_separator: true, ..Default::default() };
+                let matches = |pattern: &String| {
+                    glob::Pattern::new(pattern).is_ok_and(|it| it.matches_with(name, options))
+                };
+                let is_included = self.missing(&[]).iter().any(matches);
+                if let Some((_, main)) = files.first_mut().filter(|_| !is_included) {
+                    *main = format!("{}\n{line}\n", main.strip_suffix('\n').unwrap_or(main));
+                }
+                files.push((name.to_owned(), text));
+            }
+            (None, None) => {}
+        }
+        Self::new(files)
     }
 
     /// Whether the files contain only comments and whitespace.
@@ -226,6 +281,24 @@ mod tests {
         ] {
             let found = files.glob(Path::new(pattern)).unwrap();
             assert_eq!(found, Vec::from_iter(expected.iter().map(PathBuf::from)), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn a_new_file_is_included_once_and_its_removal_restores_the_rest() {
+        let before = bundle(&[("main", "include d/*.conf\n")]);
+        for (name, added) in [("d/a.conf", ""), ("e/a.conf", "include e/a.conf\n")] {
+            let with = before.with_file(name, Some("x".into())).unwrap();
+            let with = with.with_file(name, Some("y".into())).unwrap();
+            assert_eq!(
+                with,
+                bundle(&[("main", &format!("include d/*.conf\n{added}")), (name, "y")])
+            );
+            assert_eq!(with.with_file(name, None).unwrap(), before);
+        }
+        assert!(before.with_file("main", None).is_err());
+        for name in ["", "a\npostmaster b", "*", "a#b", "../a"] {
+            assert!(before.with_file(name, Some(String::new())).is_err(), "{name}");
         }
     }
 

@@ -300,7 +300,7 @@ fn combine_records(settings: &mut [Setting]) {
 }
 
 /// Whether Convoy implements a section or ignores it as a whole.
-fn section_support(scope: Scope) -> Support {
+pub(crate) fn section_support(scope: Scope) -> Support {
     SECTIONS.iter().find(|s| s.scope == scope).map_or(Support::Active, |s| s.support)
 }
 

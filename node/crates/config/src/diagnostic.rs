@@ -1,6 +1,7 @@
 //! Configuration diagnostics: errors and warnings. All of them are collected, and none stops the
 //! parsing.
 
+use std::collections::HashMap;
 use std::fmt;
 
 use crate::key_text::{self, DIRECTIVE, is_key, names_directive};
@@ -10,6 +11,8 @@ use crate::url_secrets::{self, MASK};
 
 /// The maximum number of diagnostics that are listed.
 const MAX_LISTED: usize = 500;
+/// The number of diagnostics that may suggest a name, each of which searches all names.
+const MAX_SUGGESTED: usize = 20;
 
 /// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -305,6 +308,16 @@ impl Diagnostics {
         result.map_err(|diagnostic| self.push(diagnostic)).ok()
     }
 
+    /// Like [`did_you_mean`], for the next diagnostic, if it is among the first.
+    pub(crate) fn suggest<'a>(
+        &self,
+        name: &str,
+        candidates: impl IntoIterator<Item = &'a str>,
+    ) -> Option<String> {
+        let is_early = self.errors < MAX_SUGGESTED && self.list.len() < MAX_LISTED;
+        is_early.then(|| did_you_mean(name, candidates)).flatten()
+    }
+
     pub(crate) fn has_errors(&self) -> bool {
         self.errors > 0
     }
@@ -326,6 +339,32 @@ impl Diagnostics {
     }
 }
 
+/// Prepares diagnostics for a reader: equal warnings become one, and the errors come last.
+#[must_use]
+pub fn condensed(all: &[Diagnostic]) -> Vec<Diagnostic> {
+    let (mut warnings, mut places) = (Vec::<(&Diagnostic, usize)>::new(), HashMap::new());
+    for one in all.iter().filter(|it| !it.is_error()) {
+        let place = *places.entry(&one.message).or_insert(warnings.len());
+        match warnings.get_mut(place) {
+            Some((_, more)) => *more += 1,
+            None => warnings.push((one, 0)),
+        }
+    }
+    let counted = |(first, more): (&Diagnostic, usize)| {
+        let message = match more {
+            0 => first.message.clone(),
+            1 => format!("{} (also on 1 more line)", first.message),
+            _ => format!("{} (also on {more} more lines)", first.message),
+        };
+        Diagnostic { message, ..first.clone() }
+    };
+    warnings
+        .into_iter()
+        .map(counted)
+        .chain(all.iter().filter(|it| it.is_error()).cloned())
+        .collect()
+}
+
 /// The candidate most similar to `name`, if one is similar enough to be a likely typo.
 pub(crate) fn nearest<'a>(
     name: &str,
@@ -338,7 +377,7 @@ pub(crate) fn nearest<'a>(
         .filter(|c| name.len() < 4 * c.len())
         .map(|c| (strsim::jaro_winkler(&name, &c.to_ascii_lowercase()), c))
         .filter(|(score, _)| *score > 0.85)
-        .max_by(|a, b| a.0.total_cmp(&b.0))
+        .max_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(b.1)))
         .map(|(_, candidate)| candidate)
 }
 
@@ -363,6 +402,14 @@ pub(crate) fn may_have_key(line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn equal_warnings_become_one_and_errors_come_last() {
+        let [a, b] = ["a", "b"].map(Diagnostic::general);
+        let all = condensed(&[a.clone(), b.clone().into_error(), b, a.clone(), a]);
+        let said: Vec<_> = all.iter().map(ToString::to_string).collect();
+        assert_eq!(said, ["warning: a (also on 2 more lines)", "warning: b", "error: b"]);
+    }
 
     #[test]
     fn an_error_shows_the_line_and_a_caret_under_the_word() {

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use crate::bundle::{Bundle, BundleFiles, MAX_BUNDLE_BYTES};
 use crate::position::{SourceLine, Text};
 use crate::providers;
+use crate::schema::table::FILE_DIRECTIVES;
 use crate::source::{Files as _, resolve};
-use crate::split::FILE_DIRECTIVES;
 use crate::syntax::file_reader::{EMBEDDED, PREFIX, embedded};
 use crate::syntax::lexer;
 use crate::syntax::parser::MAX_INCLUDE_DEPTH;
@@ -31,7 +31,9 @@ impl Bundle {
     /// to push, or if a file is missing.
     #[must_use]
     pub fn flattened(&self) -> Option<String> {
-        if let [(_, only)] = self.files() {
+        if let [(_, only), rest @ ..] = self.files()
+            && rest.iter().all(|(name, _)| Self::is_copy(name))
+        {
             return Some(only.clone());
         }
         let files = BundleFiles::new(self, Path::new(""));

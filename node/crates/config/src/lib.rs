@@ -12,9 +12,9 @@
 //!
 //! The layers, from the top down. A module imports only those after it.
 //!
-//! 1. Whole files: `flatten`, `shared_part`, `split`, `loader`.
+//! 1. Whole files: `migration`, `flatten`, `shared_part`, `split`, `loader`.
 //! 2. Uses of a `Config`: `show`, `validate`, `lookup`.
-//! 3. Its construction: `builder`, `combine`, `bundle`, `secrets`.
+//! 3. Its construction: `builder`, `combine`, `copies`, `bundle`, `secrets`.
 //! 4. Its types: `settings`, `resolve`, `checker`, `model`.
 //! 5. The language: `manual`, `syntax`, `diagnostic`, `schema`.
 //! 6. Text: `key_text`, `url_secrets`, `position`, `source`.
@@ -23,12 +23,14 @@ mod builder;
 mod bundle;
 mod checker;
 mod combine;
+mod copies;
 pub mod diagnostic;
 mod flatten;
 mod key_text;
 mod loader;
 mod lookup;
 pub mod manual;
+pub mod migration;
 pub mod model;
 mod position;
 mod providers;

@@ -11,7 +11,7 @@ use crate::settings::{Config, SmtpListener};
 use crate::source::{self, Files};
 use crate::syntax::parser;
 use crate::validate::{conflicts, cross_section, dangling_names, oauth, references};
-use crate::{combine, secrets};
+use crate::{combine, copies, secrets};
 
 /// The result of loading a configuration, with its diagnostics.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ fn has_required_tls_files(listener: &SmtpListener) -> bool {
 pub fn load_with(path: &Path, files: &dyn Files, shared: &Bundle, version: Option<u64>) -> Loaded {
     let prefix = version.map(|version| format!("cluster@{version}")).unwrap_or_default();
     let bundle = bundle::BundleFiles::new(shared, Path::new(&prefix));
-    load_parts((path, files), (&bundle.main(), &bundle), version, shared.is_shared_part())
+    load_parts((path, files), (&bundle.main(), &bundle), version, shared)
 }
 
 /// Like [`load_with`], but leaves out the settings that have errors. The result serves only to find
@@ -108,34 +108,37 @@ pub fn load_draft(path: &Path, files: &dyn Files, shared: &Bundle, version: Opti
     let bundle = bundle::BundleFiles::new(shared, Path::new(&prefix));
     let mut ignored = Diagnostics::default();
     let own = parser::parse(path, files, &mut ignored);
-    let common = parser::parse(&bundle.main(), &bundle, &mut ignored);
+    let mut common = parser::parse(&bundle.main(), &bundle, &mut ignored);
+    let copies = copies::substitute((&own, files), (&mut common, shared), &mut ignored);
     let mut root = combine::join(own, common, version, shared.is_shared_part(), &mut ignored);
     secrets::resolve(&mut root, files, &mut ignored);
     references::normalize_reference_case(&mut root);
-    build(&root, files.host_name(), &mut ignored)
+    Config { copies, ..build(&root, files.host_name(), &mut ignored) }
 }
 
 /// Reads a node's own file and merges it with the shared configuration in the file `shared`.
 #[must_use]
 pub fn load_both(path: &Path, shared: &Path, files: &dyn Files) -> Loaded {
-    load_parts((path, files), (shared, files), None, false)
+    load_parts((path, files), (shared, files), None, &Bundle::default())
 }
 
 fn load_parts(
     (node, node_files): (&Path, &dyn Files),
     (shared, shared_files): (&Path, &dyn Files),
     version: Option<u64>,
-    is_shared_part: bool,
+    bundle: &Bundle,
 ) -> Loaded {
     let mut diagnostics = Diagnostics::default();
     let own = parser::parse(node, node_files, &mut diagnostics);
-    let common = parser::parse(shared, shared_files, &mut diagnostics);
+    let mut common = parser::parse(shared, shared_files, &mut diagnostics);
     let unread = own.is_empty() || common.is_empty();
     if unread && diagnostics.has_errors() {
         return Loaded { config: None, diagnostics: diagnostics.into_sorted() };
     }
-    let mut root = combine::join(own, common, version, is_shared_part, &mut diagnostics);
-    finish(&mut root, node_files, diagnostics)
+    let copies = copies::substitute((&own, node_files), (&mut common, bundle), &mut diagnostics);
+    let mut root = combine::join(own, common, version, bundle.is_shared_part(), &mut diagnostics);
+    let Loaded { config, diagnostics } = finish(&mut root, node_files, diagnostics);
+    Loaded { config: config.map(|config| Config { copies, ..config }), diagnostics }
 }
 
 /// Reads only the node-local directives of a node's own file, which is enough to open its store.

@@ -138,6 +138,10 @@ pub struct Config {
     pub warnings: Vec<Diagnostic>,
     /// The further warnings that apply if the cluster has no replicated DKIM key.
     pub warnings_without_replicated_keys: Vec<Diagnostic>,
+    /// The warnings about the files that it names, which the caller has checked.
+    pub file_warnings: Vec<Diagnostic>,
+    /// The cluster's copies of the named files that this node lacks.
+    pub copies: Vec<crate::source::OpenedCopy>,
     /// The tables behind the lookup methods.
     pub(crate) rules: Rules,
     pub(crate) vmta_index: crate::resolve::vmta_index::VmtaIndex,

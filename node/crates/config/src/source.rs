@@ -2,14 +2,78 @@
 //! configuration I/O goes through this module.
 //!
 //! The relative name of an included file is resolved against the directory of the including file.
-//! Only configuration text is read here.
+//! Other crates read the files that directives name with [`open`].
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use convoy_base::serial::Mutex;
+use zeroize::Zeroizing;
 
 /// The maximum size of a configuration file, in bytes.
 pub const MAX_FILE_BYTES: usize = 64 * 1024 * 1024;
+
+/// The opened copies that any configuration in this process holds. They never reach a disk.
+static COPIES: Mutex<BTreeMap<PathBuf, Weak<Zeroizing<Vec<u8>>>>> = Mutex::new(BTreeMap::new());
+
+/// The content of a sealed copy, which can be read under its path until all clones are dropped.
+#[derive(Clone)]
+pub struct OpenedCopy(Arc<Zeroizing<Vec<u8>>>);
+
+impl OpenedCopy {
+    /// `path` must be different for different content.
+    pub(crate) fn new(path: &str, content: Zeroizing<Vec<u8>>) -> Self {
+        let mut all = COPIES.lock();
+        if all.len().is_power_of_two() {
+            all.retain(|_, it| it.strong_count() > 0);
+        }
+        let known = all.entry(path.into()).or_default();
+        let content = known.upgrade().unwrap_or_else(|| Arc::new(content));
+        *known = Arc::downgrade(&content);
+        Self(content)
+    }
+
+    fn at(path: &Path) -> Option<Self> {
+        COPIES.lock().get(path)?.upgrade().map(Self)
+    }
+}
+
+impl AsRef<[u8]> for OpenedCopy {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl std::fmt::Debug for OpenedCopy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("OpenedCopy")
+    }
+}
+
+/// Opens a file that a directive names, or the cluster's copy of it. Also returns its size.
+///
+/// # Errors
+/// Fails if the file cannot be opened.
+pub fn open(path: &Path) -> io::Result<(Box<dyn Read>, u64)> {
+    if let Some(copy) = OpenedCopy::at(path) {
+        let size = copy.0.len() as u64;
+        return Ok((Box::new(io::Cursor::new(copy)), size));
+    }
+    let file = std::fs::File::open(path)?;
+    let size = file.metadata()?.len();
+    Ok((Box::new(file), size))
+}
+
+/// Reads and decodes a text file with [`open`].
+///
+/// # Errors
+/// Fails if the file cannot be read, is larger than `max_bytes`, or is not text.
+pub fn read_text(path: &Path, max_bytes: u64) -> io::Result<String> {
+    let bytes = convoy_text::read_limited(open(path)?.0, max_bytes)?;
+    Ok(convoy_text::decode(&bytes)?.into_owned())
+}
 
 /// Reads configuration files.
 pub trait Files {
@@ -51,12 +115,12 @@ const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
 impl Files for SystemFiles {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        convoy_text::read_limited(std::fs::File::open(path)?, MAX_FILE_BYTES as u64)
+        convoy_text::read_limited(open(path)?.0, MAX_FILE_BYTES as u64)
     }
 
     fn check_included(&self, path: &Path) -> io::Result<()> {
         let is_null = || std::fs::canonicalize(path).is_ok_and(|it| it == Path::new("/dev/null"));
-        if std::fs::metadata(path)?.is_file() || is_null() {
+        if OpenedCopy::at(path).is_some() || std::fs::metadata(path)?.is_file() || is_null() {
             return Ok(());
         }
         Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"))
@@ -142,6 +206,16 @@ pub fn normalized(path: &Path) -> PathBuf {
         }
     }
     parts
+}
+
+/// A path as one argument of a directive.
+#[must_use]
+pub fn quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    if !text.contains(|c: char| c.is_whitespace() || ",\"'\\".contains(c)) {
+        return text.into_owned();
+    }
+    format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""))
 }
 
 /// Resolves the name `included` relative to the directory of the file `from`.

@@ -10,8 +10,8 @@ use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::loader::load;
 use crate::position::{SourceLine, Text};
 use crate::schema::directive::{ConfigPlacement, Kind, Scope};
-use crate::schema::table;
-use crate::source::{Files, normalized, resolve};
+use crate::schema::table::{self, FILE_DIRECTIVES};
+use crate::source::{Files, normalized, quoted, resolve};
 use crate::syntax::parser::{self, Item};
 use crate::syntax::{lexer, wrapped};
 
@@ -338,15 +338,6 @@ pub(crate) fn extent(first: &Text, lines: &[Line]) -> usize {
     lines.len()
 }
 
-/// Directives that name a file whose content is itself part of the configuration.
-pub(crate) const FILE_DIRECTIVES: [&str; 5] = [
-    "include",
-    "address-file",
-    "body-pattern-file",
-    "include-headers-from",
-    "precached-domains-file",
-];
-
 /// A directive that names a file which is part of the configuration.
 struct FileDirective<'a> {
     keyword: &'static str,
@@ -365,11 +356,6 @@ fn included(line: &Line) -> Option<FileDirective<'_>> {
 
 fn unquoted(text: &Text) -> String {
     lexer::take_rest(text).ok().flatten().map(|token| token.value).unwrap_or_default()
-}
-
-fn quoted(path: &Path) -> String {
-    let path = path.display().to_string();
-    if path.contains(char::is_whitespace) { format!("\"{path}\"") } else { path }
 }
 
 fn scope_of(text: &Text) -> Option<Scope> {

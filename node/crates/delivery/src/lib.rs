@@ -177,6 +177,12 @@ impl Delivery {
         self.shared.content.signer.unsigned()
     }
 
+    /// A few of the reasons for missing signatures since the last reload.
+    #[must_use]
+    pub fn unsigned_reasons(&self) -> Vec<String> {
+        self.shared.content.signer.reasons()
+    }
+
     /// The DKIM keys that have signed since the previous call: `DOMAIN/SELECTOR`, and the DNS
     /// record that receivers need.
     #[must_use]

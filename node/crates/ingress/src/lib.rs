@@ -223,12 +223,15 @@ impl Ingress {
         let mut listeners = self.listeners.lock();
         let mut kept: Vec<usize> = (0..listeners.len()).collect();
         let mut plan = Vec::with_capacity(states.len());
+        let addresses: Vec<_> = states.iter().map(|state| state.settings.address).collect();
+        let leaving = listeners.iter().filter(|it| !addresses.contains(&it.configured));
+        let leaving: Vec<_> = leaving.map(|it| &*it.bound.socket).collect();
         for state in states {
             let address = state.settings.address;
             let same = kept.iter().position(|n| listeners[*n].configured == address);
             let socket = match same {
                 Some(at) => SocketSource::Open(kept.remove(at)),
-                None => SocketSource::New(bind(address, &config, &self.shared)?),
+                None => SocketSource::New(bind(address, &config, &self.shared, &leaving)?),
             };
             plan.push((state, socket));
         }
@@ -564,10 +567,16 @@ fn bind(
     address: SocketAddr,
     config: &Config,
     shared: &IngressContext,
+    leaving: &[&TcpListener],
 ) -> Result<BoundSocket, IngressError> {
     let failed = |source| IngressError::Listen { address, source };
-    let socket =
-        listener::bind_floating(address, config, shared.has_shared_config()).map_err(failed)?;
+    let socket = match listener::bind_floating(address, config, shared.has_shared_config()) {
+        Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && !leaving.is_empty() => {
+            listener::bind_beside(address, leaving)
+        }
+        bound => bound,
+    };
+    let socket = socket.map_err(failed)?;
     let address = socket.local_addr().map_err(failed)?;
     Ok(BoundSocket { socket: Arc::new(socket), address })
 }

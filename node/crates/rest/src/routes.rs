@@ -5,6 +5,7 @@
 mod actions;
 mod addresses;
 mod api_keys;
+mod configuration;
 mod controls;
 mod deferrals;
 mod delays;
@@ -73,6 +74,7 @@ pub(crate) fn all() -> Routes {
         dkim_keys::routes(),
         suppressions::routes(),
         webhooks::routes(),
+        configuration::routes(),
         status::routes(),
         machines::routes(),
         findings::routes(),

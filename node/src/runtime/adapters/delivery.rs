@@ -202,6 +202,10 @@ impl DeliveryPort for DeliveryAdapter {
         self.delivery.unsigned_messages()
     }
 
+    fn unsigned_reasons(&self) -> Vec<String> {
+        self.delivery.unsigned_reasons()
+    }
+
     fn take_used_keys(&self) -> Vec<(String, String)> {
         self.delivery.take_used_keys()
     }

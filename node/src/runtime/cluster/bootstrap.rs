@@ -79,7 +79,7 @@ pub(crate) fn next_step(config: &Config, queue: &Queue) -> Option<&'static str> 
         ),
         (false, false) if config.server.cluster_listener.is_some() => Some(
             "this node is not a member of a cluster: `mtactl cluster init --config FILE` creates \
-             one, and joining one needs --join, --token and an empty spool",
+             one, and joining one needs --join and --token",
         ),
         (false, _) => None,
     }

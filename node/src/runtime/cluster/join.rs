@@ -9,15 +9,16 @@ use convoy_cluster::membership::join_client::{self, Applicant, JoinError, Readin
 use convoy_cluster::membership::token::{BadToken, JoinToken};
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_config::settings::ClusterJoin;
-use convoy_config::{Bundle, Config, Diagnostic, text};
+use convoy_config::{Bundle, Config, Diagnostic, SystemFiles, migration, text};
 use convoy_ingress::smtp::listener;
 use convoy_proto::join::PreviewReply;
+use convoy_state::durable;
 use convoy_state::format::OLDEST_LEVEL;
 use tokio::runtime::Handle;
 
-use super::bootstrap;
+use super::{bootstrap, former};
 use crate::runtime::config::check::{self, Shared};
-use crate::runtime::config::versions;
+use crate::runtime::config::{sealing_key, versions};
 use crate::runtime::output::print_line;
 
 /// Maximum size of a token file.
@@ -98,11 +99,6 @@ fn read_token(configured: &ClusterJoin) -> Result<JoinWith> {
 fn with_advice(error: anyhow::Error, configured: &ClusterJoin) -> anyhow::Error {
     let file = configured.token_file.display();
     match error.downcast_ref() {
-        Some(JoinError::Occupied(spool)) => anyhow::anyhow!(
-            "{} already holds the queue of a node and may contain mail: join with an empty \
-             spool, or remove cluster-join from the configuration",
-            spool.display()
-        ),
         Some(JoinError::Expired(_) | JoinError::Refused(_)) => {
             anyhow::anyhow!("{error} (the token is read from {file})")
         }
@@ -145,8 +141,12 @@ async fn join(
     }
     // Boxed, because a TLS handshake would make the futures of all callers large.
     if let Some(preview) = Box::pin(join_client::preview(&with.address, &token)).await? {
+        adopt_sealing_key(config, &preview.sealing_key)?;
         check_configuration(path, preview, then).await?;
     }
+    let (old, identity) = (config.clone(), Arc::clone(credentials));
+    let saving = runtime.spawn_blocking(move || former::save_state(&old, &identity));
+    saving.await.context("the async runtime has shut down")??;
     let own = bootstrap::description(&config.server.host_name, own);
     let applicant = Applicant {
         address: own.address,
@@ -171,10 +171,42 @@ async fn join(
     Ok(())
 }
 
+/// What a node that joins through this one takes from its files. `path` is this node's own file.
+pub(crate) fn own_settings(path: &Path, config: &Config) -> std::io::Result<PreviewReply> {
+    let sealing_key = config.sealing.file.as_ref().map(std::fs::read).transpose()?;
+    Ok(PreviewReply {
+        sealing_key: sealing_key.unwrap_or_default().into(),
+        listeners: Some(migration::listeners(path, &SystemFiles, &|address| address)),
+        floating_addresses: config.floating.addresses.keys().map(ToString::to_string).collect(),
+        ..PreviewReply::default()
+    })
+}
+
+/// Puts the cluster's sealing keys into this node's `sealing-key-file`, unless it has them.
+fn adopt_sealing_key(config: &Config, keys: &[u8]) -> Result<()> {
+    let Some(path) = &config.sealing.file else {
+        if !keys.is_empty() {
+            eprintln!("mtad: warning: the cluster has a sealing key: set sealing-key-file here");
+        }
+        return Ok(());
+    };
+    let write = || {
+        let own = if path.try_exists()? { std::fs::read(path)? } else { Vec::new() };
+        sealing_key::adopted(keys, &own)
+            .map_or(Ok(()), |all| durable::replace(path, 0o640, &[&all]))
+    };
+    write().with_context(|| {
+        format!(
+            "cannot add the cluster's sealing key to {}: use `mtad init --join`",
+            path.display()
+        )
+    })
+}
+
 /// Checks the node's file in `path` together with the cluster's shared configuration, and all files
 /// that they name.
 async fn check_configuration(path: &Path, preview: PreviewReply, then: Then) -> Result<()> {
-    let PreviewReply { version, files } = preview;
+    let PreviewReply { version, files, .. } = preview;
     let files = files.into_iter().map(|file| (file.name, file.text));
     let bundle = (version > 0).then(|| Bundle::new(files.collect())).transpose()?;
     let shared = bundle.map(|bundle| Shared { bundle, version: Some(version) });
@@ -185,8 +217,9 @@ async fn check_configuration(path: &Path, preview: PreviewReply, then: Then) -> 
     }
     let errors: Vec<String> = errors.iter().map(versions::first_line).collect();
     bail!(
-        "{} is refused with the cluster's configuration:\n{}\nCorrect these errors, copy any \
-         missing files from a member, and start the node again. The token is still valid",
+        "{} is refused with the cluster's configuration:\n{}\nCorrect these errors, and start \
+         the node again. It gets missing files once the configuration is pushed from a member \
+         that has them and a sealing-key-file. The token is still valid",
         path.display(),
         errors.join("\n")
     )

@@ -188,7 +188,7 @@ impl SpoolGuard {
 }
 
 /// Whether the spool has a store. The store's directory may itself be a new file system.
-fn has_store(spool: &Path) -> bool {
+pub(super) fn has_store(spool: &Path) -> bool {
     match fs::read_dir(repair::store_dir(spool)) {
         Ok(entries) => entries.flatten().any(|entry| entry.file_name() != "lost+found"),
         // Opening the store reports any other error.

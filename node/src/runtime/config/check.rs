@@ -9,6 +9,7 @@ use convoy_admin::config::shared_files;
 use convoy_admin::ports::Refusal;
 use convoy_base::clock::Timestamp;
 use convoy_config as config;
+use convoy_config::diagnostic::condensed;
 use convoy_config::{Bundle, Config, Diagnostic, Files, Loaded, Severity, SystemFiles};
 use convoy_http::config_check;
 use convoy_tls as tls;
@@ -137,6 +138,7 @@ fn check_referenced_files(loaded: Loaded, unwritable: Severity) -> Checked {
     let Some(mut config) = loaded.config else {
         return Checked { config: None, diagnostics };
     };
+    let of_text = diagnostics.len();
     diagnostics.extend(config_check::check(&config, Timestamp::now()));
     let (keys, found) = tls::cert::dkim_keys::load(&config);
     config.signing_keys = keys;
@@ -150,6 +152,7 @@ fn check_referenced_files(loaded: Loaded, unwritable: Severity) -> Checked {
     let pickup = config.server.pickup.iter();
     diagnostics.extend(pickup.flat_map(|pickup| writable::check_pickup(pickup, unwritable)));
     readable::explain(&config, &mut diagnostics);
+    config.file_warnings = diagnostics.iter().skip(of_text).cloned().collect();
     let refused = diagnostics.iter().any(Diagnostic::is_error);
     Checked { config: (!refused).then_some(config), diagnostics }
 }
@@ -190,7 +193,7 @@ pub fn print(path: &Path, shared: Option<&Path>) -> bool {
     // Unwritable directories are only warnings here, because the check may run as a different user
     // from the node.
     let checked = check_referenced_files(loaded, Severity::Warning);
-    for diagnostic in &checked.diagnostics {
+    for diagnostic in condensed(&checked.diagnostics) {
         print_line(format_args!("{diagnostic}\n"));
     }
     let errors = checked.diagnostics.iter().filter(|d| d.is_error()).count();

@@ -29,7 +29,7 @@ pub(crate) fn load(config: &mut Config) -> Vec<Diagnostic> {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    let text = convoy_config::text::read_file(path, MAX_BYTES)?;
+    let text = convoy_config::source::read_text(path, MAX_BYTES)?;
     convoy_config::text::check_valid(&text)?;
     Ok(text)
 }

@@ -1,5 +1,6 @@
 //! Configuration reload. A new configuration is applied either completely or not at all.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use convoy_admin::ports::{Candidate, Refusal};
 use convoy_base::clock::monotonic;
 use convoy_cluster::egress::Tunnels;
 use convoy_cluster::floating;
+use convoy_config::diagnostic::condensed;
 use convoy_config::{ActiveConfigVersion, Bundle, Config, Diagnostic, SystemFiles};
 use convoy_delivery::Delivery;
 use convoy_ingress::Ingress;
@@ -150,6 +152,7 @@ impl Reloader {
         };
         let (Checked { config, diagnostics }, files) = check::on_blocking_thread(checking).await?;
         let diagnostics = self.with_objects(&diagnostics, config.as_ref());
+        let diagnostics = without_known(diagnostics, &self.config.load());
         log_all(&diagnostics);
         let mut findings: Vec<proto::Diagnostic> = diagnostics.iter().map(to_proto).collect();
         findings.extend(of_files.into_iter().map(|text| general(proto::Severity::Warning, text)));
@@ -213,6 +216,7 @@ impl Reloader {
         let of_tenants = checked.config.iter().flat_map(|config| self.tenant_warnings(config));
         let of_listeners = checked.config.iter().flat_map(listener_warnings);
         let of_members = checked.config.iter().flat_map(|config| self.member_findings(config));
+        let diagnostics = condensed(&diagnostics);
         let of_files = diagnostics.iter().map(to_proto);
         of_files.chain(of_tenants).chain(of_listeners).chain(of_members).collect()
     }
@@ -265,6 +269,19 @@ async fn retire(old: Arc<Config>) {
         tokio::time::sleep(RETIRE_POLL).await;
     }
     tokio::task::spawn_blocking(move || drop(old));
+}
+
+/// Leaves out the warnings that `running` has had, which were shown when it was loaded.
+fn without_known(mut diagnostics: Vec<Diagnostic>, running: &Config) -> Vec<Diagnostic> {
+    let mut known = HashMap::<&str, usize>::new();
+    let all =
+        [&running.warnings, &running.file_warnings, &running.warnings_without_replicated_keys];
+    all.into_iter().flatten().for_each(|it| *known.entry(&it.message).or_default() += 1);
+    diagnostics.retain(|it| {
+        let count = known.get_mut(&*it.message).filter(|count| **count > 0 && !it.is_error());
+        count.map(|count| *count -= 1).is_none()
+    });
+    condensed(&diagnostics)
 }
 
 fn log_all(diagnostics: &[Diagnostic]) {
@@ -346,6 +363,13 @@ mod tests {
         assert!(warnings(&format!("{listeners}floating-address 192.0.2.100\n")).is_empty());
         let found = warnings(listeners);
         assert!(matches!(&found[..], [one] if one.text.contains("192.0.2.100:587")), "{found:?}");
+    }
+
+    #[test]
+    fn a_reload_shows_only_the_new_warnings() {
+        let config = |more: &str| Config::from_text(&format!("run-as-root no\n{more}")).unwrap();
+        let shown = without_known(config("sync-msg-create no\n").warnings, &config(""));
+        assert!(matches!(&shown[..], [one] if one.message.contains("sync-msg")), "{shown:?}");
     }
 
     #[test]

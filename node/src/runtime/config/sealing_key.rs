@@ -47,6 +47,19 @@ fn read(path: &Path) -> io::Result<SealingKeys> {
     SealingKeys::parse(&content).map_err(io::Error::other)
 }
 
+/// The text of a key file with the keys of `cluster` first, and those of `own` after them. `None` if
+/// `own` already seals with the cluster's key.
+pub(crate) fn adopted(cluster: &[u8], own: &[u8]) -> Option<Vec<u8>> {
+    let first = |file| Some(SealingKeys::parse(file).ok()?.ids().next()?.to_owned());
+    // A file can also be one key in binary.
+    let text = |file: &[u8]| {
+        let text = str::from_utf8(file).map(|it| it.trim_start_matches('\u{feff}').to_owned());
+        text.unwrap_or_else(|_| data_encoding::BASE64.encode(file))
+    };
+    let joined = || format!("{}\n{}", text(cluster).trim_end(), text(own)).into_bytes();
+    (first(cluster).is_some() && first(cluster) != first(own)).then(joined)
+}
+
 /// The ways in which the file's mode or place defeats its purpose.
 fn exposures(path: &Path, spool: &Path) -> Vec<String> {
     let mut found = Vec::new();

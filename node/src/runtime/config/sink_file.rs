@@ -1,6 +1,5 @@
 //! Reads the file with the SMTP sink's rejections.
 
-use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
@@ -22,6 +21,6 @@ pub(crate) fn check(config: &Config) -> Option<Diagnostic> {
 
 pub(crate) fn read(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
+    convoy_config::source::open(path)?.0.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
     Ok(convoy_config::text::decode(&bytes)?.into_owned())
 }

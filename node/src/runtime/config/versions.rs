@@ -110,7 +110,7 @@ pub(crate) fn first_line(diagnostic: &Diagnostic) -> String {
 }
 
 pub(crate) fn print(diagnostics: &[Diagnostic]) {
-    for diagnostic in diagnostics {
+    for diagnostic in convoy_config::diagnostic::condensed(diagnostics) {
         eprintln!("{diagnostic}");
     }
 }

@@ -39,6 +39,7 @@ use tracing::{error, info};
 use super::operator_services;
 use crate::runtime::cluster::bootstrap::ClusterListenerState;
 use crate::runtime::cluster::dedup::RepeatsService;
+use crate::runtime::cluster::join;
 use crate::runtime::partitions;
 
 /// How often the configuration is polled for a change of the listener.
@@ -63,6 +64,8 @@ const MAX_PENDING_RESETS: usize = 4096;
 
 /// The dependencies of the cluster listener: its settings, and the components that it serves.
 pub(crate) struct ClusterRpcDeps {
+    /// The node's own configuration file.
+    pub(crate) path: std::path::PathBuf,
     pub(crate) config: Arc<ArcSwap<Config>>,
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) queue: Arc<Queue>,
@@ -110,6 +113,8 @@ impl ClusterRpc {
 fn services(deps: &ClusterRpcDeps) -> Routes {
     let partitions = partitions::count(&deps.queue);
     deps.queue.health().update(|report| report.serves_lookups = true);
+    let (path, config) = (deps.path.clone(), Arc::clone(&deps.config));
+    let own = Arc::new(move || join::own_settings(&path, &config.load()));
     let mut services = deps.operator_routes.clone();
     services
         .add_service(deps.queue.peer_service())
@@ -130,7 +135,7 @@ fn services(deps: &ClusterRpcDeps) -> Routes {
         .add_service(deps.floating.service())
         .add_service(deps.tunnels.server())
         .add_service(RepeatsService::server(Arc::clone(&deps.ingress)))
-        .add_service(join_service::server(deps.queue.clone(), partitions));
+        .add_service(join_service::server(deps.queue.clone(), partitions, own));
     services.routes()
 }
 

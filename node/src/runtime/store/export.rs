@@ -1,4 +1,5 @@
-//! `mtad --export-mail`: writes the queued mail of a stopped node to a private file.
+//! `mtad --export-mail` and `--export-pickup`: write the queued mail of a stopped node to a private
+//! file or directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -7,8 +8,12 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, absolute};
 
 use anyhow::{Context as _, Result, ensure};
-use convoy_proto::backup::MailSummary;
+use convoy_proto::backup::{MailSection, MailSummary};
+use convoy_proto::sections::{MAIL_HEAD, Writer};
+use convoy_store::salvage::export;
+use prost::Message as _;
 
+use super::pickup_files::PickupFiles;
 use crate::runtime::config::versions;
 use crate::runtime::open_files::raise_open_file_limit;
 use crate::runtime::output::print_line;
@@ -17,13 +22,14 @@ use crate::runtime::repair;
 /// The unfinished file, and the copies of the store and of one that a rebuild has set aside.
 const SCRATCH_ENTRIES: [&str; 3] = ["mail", "0", "1"];
 
-/// Exports the mail of the node that is configured in `config` to the new file `target`. Returns
+/// Exports the mail of the node that is configured in `config` to the new file `target`, or with
+/// `as_pickup` to a new directory of pickup files. Returns
 /// false if the configuration is rejected or something could not be read; that has been printed.
 ///
 /// # Errors
 ///
 /// Fails if the node is running or the file cannot be written. There is then no file.
-pub fn export_mail(config: &Path, target: &Path) -> Result<bool> {
+pub fn export_mail(config: &Path, target: &Path, as_pickup: bool) -> Result<bool> {
     let (config, target) = (absolute(config)?, absolute(target)?);
     convoy_base::resources::follow_memory_limit();
     let Some(opening) = versions::open(&config, false) else {
@@ -44,7 +50,7 @@ pub fn export_mail(config: &Path, target: &Path) -> Result<bool> {
     let scratch = Path::new(&scratch);
     let _lock = create_scratch(scratch)
         .with_context(|| format!("cannot create the directory {}", scratch.display()))?;
-    let written = write(&repair::store_dir(&spool), scratch, &target);
+    let written = write(&repair::store_dir(&spool), scratch, &target, as_pickup);
     if let Err(error) = fs::remove_dir_all(scratch) {
         eprintln!("mtad: cannot remove {}: {error}", scratch.display());
     }
@@ -85,16 +91,33 @@ fn create_scratch(scratch: &Path) -> Result<File> {
 }
 
 /// Also returns whether everything could be read.
-fn write(store: &Path, scratch: &Path, target: &Path) -> Result<(MailSummary, bool)> {
+fn write(
+    store: &Path,
+    scratch: &Path,
+    target: &Path,
+    as_pickup: bool,
+) -> Result<(MailSummary, bool)> {
     let (partial, mut is_complete) = (scratch.join("mail"), true);
-    let file = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
     let mut warn = |line: String| {
         eprintln!("mtad: {line}");
         is_complete = false;
     };
-    let summary =
-        convoy_store::salvage::export(store, scratch, &mut BufWriter::new(&file), &mut warn)?;
-    file.sync_all()?;
+    let summary = if as_pickup {
+        let mut files = PickupFiles::create(&partial)?;
+        let summary = export(store, scratch, &mut |mail| files.add(&mail), &mut warn)?;
+        files.finish()?;
+        summary
+    } else {
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
+        let mut writer = Writer::new(BufWriter::new(&file), MAIL_HEAD)?;
+        let mut add =
+            |mail, summary| writer.section(&MailSection { mail, summary }.encode_to_vec());
+        let summary = export(store, scratch, &mut |mail| add(Some(mail), None), &mut warn)?;
+        add(None, Some(summary.clone()))?;
+        writer.finish()?;
+        file.sync_all()?;
+        summary
+    };
     fs::rename(&partial, target)?;
     Ok((summary, is_complete))
 }
@@ -104,7 +127,7 @@ fn describe(summary: &MailSummary, target: &Path) -> String {
     let present: BTreeSet<u32> = summary.replicas.iter().map(|it| it.partition).collect();
     format!(
         "mtad: exported {messages} message(s) with {recipients} recipient(s), from {} of \
-         {partitions} partitions, to {}. The spool is unchanged: if you import the file, do not \
+         {partitions} partitions, to {}. The spool is unchanged: if you send the export, do not \
          start this node with it again",
         present.len(),
         target.display()

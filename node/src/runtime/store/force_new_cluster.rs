@@ -15,7 +15,7 @@ use convoy_store::db::FatalHook;
 
 use crate::runtime::config::versions;
 use crate::runtime::output::print_line;
-use crate::runtime::{repair, startup};
+use crate::runtime::{queue_options, repair};
 
 /// Makes the node configured in `path` the only member of its cluster. The node must not be
 /// running. Returns false if the configuration is rejected; the diagnostics have then been printed.
@@ -52,11 +52,11 @@ pub(crate) fn make_sole_member(
     dir: &Path,
 ) -> Result<()> {
     let spool = &config.server.spool;
-    let foundation = startup::accounting_setup(config)?;
+    let foundation = queue_options::accounting_setup(config)?;
     let peers: Arc<dyn Peers> = transport(credentials);
     let fatal = FatalHook::new(|reason| eprintln!("mtad: {reason}"));
     let options =
-        startup::options(config, credentials, &foundation, &peers, fatal, dir.to_owned())?;
+        queue_options::options(config, credentials, &foundation, &peers, fatal, dir.to_owned())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -265,7 +265,12 @@ arguments! {
     admin::ResetCountersRequest: |_, w| w;
     admin::DrainRequest: |_, w| w;
     admin::BalanceRequest: |_, w| w;
-    admin::ConfigPushRequest: |r, w| w.option("comment", &r.comment), if !r.dry_run;
+    admin::ConfigPushRequest: |r, w| w.option("comment", &r.comment).flag("force", r.force),
+        if !r.dry_run;
+    admin::ConfigEditRequest: |r, w| w
+        .word(if r.text.is_some() { "put" } else { "delete" })
+        .word(&r.name)
+        .option("comment", &r.comment), if !r.dry_run;
     admin::ConfigRollbackRequest: |r, w| w.word(r.version).option("comment", &r.comment),
         if !r.dry_run;
     admin::ConfigShowRequest: |r, w| w.number("version", r.version).flag("secrets", r.secrets),

@@ -40,7 +40,7 @@ const REQUEST_OVERHEAD: usize = 1024;
 pub struct Service {
     pub(crate) ports: Arc<Ports>,
     queue: Arc<dyn Export>,
-    inbox: Arc<dyn Inbox>,
+    pub(super) inbox: Arc<dyn Inbox>,
 }
 
 /// Creates the tonic server for the backup service.
@@ -103,12 +103,22 @@ impl Service {
         request: proto::RestoreRequest,
         who: String,
     ) -> Result<proto::RestoreReply, Status> {
-        let proto::RestoreRequest { file, skip_unreachable, before_lists, revive } = request;
+        let file = request.file.clone();
         if file.len() > MAX_FILE_BYTES {
             let most = MAX_FILE_BYTES >> 20;
             return Err(Status::out_of_range(format!("a backup holds at most {most} MiB")));
         }
         let saved = off_thread(move || backup::decode(&file)).await?.map_err(refused)?;
+        Box::pin(self.restore_state(saved, request, &who)).await
+    }
+
+    pub(super) async fn restore_state(
+        &self,
+        saved: Backup,
+        request: proto::RestoreRequest,
+        who: &str,
+    ) -> Result<proto::RestoreReply, Status> {
+        let proto::RestoreRequest { skip_unreachable, before_lists, revive, .. } = request;
         let (saved, locked, later_changes) = self.adapt(saved, revive).await?;
         let (plan, mut enabled) = self.plan(&saved).await?;
         locked.keys().for_each(|key| _ = enabled.remove(&format!("{} {key}", objects::DKIM_KEY)));
@@ -215,7 +225,7 @@ impl Service {
         let cluster = self.queue.cluster().borrow().clone();
         let members = push::verify_everywhere(&self.ports, &cluster, bundle, false).await;
         let outcome = verdict(&members, skip_unreachable).into();
-        Ok(ConfigPushReply { outcome, version, members, missing: Vec::new() })
+        Ok(ConfigPushReply { outcome, version, members, ..Default::default() })
     }
 
     /// Activates the saved configuration, notes the result in `pushed`, and adds the history.
@@ -254,7 +264,7 @@ impl Service {
         }
     }
 
-    async fn catch_up(&self, hint: &str) -> Result<(), Status> {
+    pub(super) async fn catch_up(&self, hint: &str) -> Result<(), Status> {
         match tokio::time::timeout(CATCH_UP_TIMEOUT, self.queue.catch_up()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Status::unavailable(format!(
@@ -263,7 +273,7 @@ impl Service {
         }
     }
 
-    async fn export(&self) -> Result<Backup, Status> {
+    pub(super) async fn export(&self) -> Result<Backup, Status> {
         let unread = || Status::internal("the store cannot be read: see the log of the node");
         self.queue.export().await.ok_or_else(unread)
     }

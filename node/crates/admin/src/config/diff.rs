@@ -3,7 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use convoy_config::without_secrets;
+use convoy_config::{Bundle, without_secrets};
+use convoy_state::meta::model::Configuration;
 use similar::{ChangeTag, TextDiff};
 
 /// Number of context lines around a change.
@@ -18,6 +19,14 @@ pub(crate) struct Side {
 }
 
 impl Side {
+    pub(crate) fn of(version: &Configuration) -> Self {
+        Self { label: format!("version {}", version.version), files: version.files.clone() }
+    }
+
+    pub(crate) fn new(bundle: Bundle) -> Self {
+        Self { label: "new".to_owned(), files: bundle.into_files() }
+    }
+
     fn texts(&self) -> HashMap<&str, &str> {
         self.files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect()
     }
@@ -43,6 +52,11 @@ pub(crate) fn unified(old: &Side, new: &Side, secrets: bool) -> String {
     for (was, is) in old.names(new) {
         let (before, after) = (old_texts.get(&*was).copied(), new_texts.get(&*is).copied());
         if before == after {
+            continue;
+        }
+        if Bundle::is_copy(&is) {
+            // A copy comes and goes with the line that names its file, and local files have none.
+            text.extend(before.and(after).map(|_| format!("Files {was} differ\n")));
             continue;
         }
         let head = |there: bool, label: &str, name: &str| {

@@ -21,7 +21,8 @@ use futures_util::future::join_all;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::bundles::{bundle, missing, of_files};
+use super::basis::{Basis, Undone};
+use super::bundles::{bundle, missing, of_files, with_copies};
 use super::{effects, parts, versions};
 use crate::ports::{Candidate, Ports};
 use crate::rpc::reply::off_thread;
@@ -42,12 +43,15 @@ const PROPOSE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_COMMENT_BYTES: usize = 1_000;
 
 /// A configuration to activate, with the options of the push.
-struct PushPlan {
-    bundle: Bundle,
-    author: String,
-    comment: String,
-    dry_run: bool,
-    skip_unreachable: bool,
+pub(super) struct PushPlan {
+    pub(super) bundle: Bundle,
+    pub(super) author: String,
+    pub(super) comment: String,
+    pub(super) origin: String,
+    /// Set if it must be refused because it is based on an older version.
+    pub(super) undone: Option<Undone>,
+    pub(super) dry_run: bool,
+    pub(super) skip_unreachable: bool,
 }
 
 /// Checks a bundle on all members and activates it.
@@ -59,38 +63,47 @@ pub(crate) async fn push(
     let proto::ConfigBundle { files, asked } = request.bundle.unwrap_or_default();
     let bundle = bundle(files).await?;
     let bundle = off_thread(move || check_text(&bundle).map(|()| bundle)).await??;
-    let missing = missing(&bundle, asked).await?;
+    let missing = missing(&bundle, asked.clone()).await?;
     if !missing.is_empty() {
         return Ok(proto::ConfigPushReply { missing, ..Default::default() });
     }
     let (bundle, warning) =
         if request.shared_part { shared_part(bundle).await? } else { (bundle, None) };
-    let replaced =
-        if request.shared_part { other_file_warning(ports, &bundle).await } else { None };
+    let active = ports.meta.active_configuration().await.unwrap_or_default();
+    let (bundle, mut missing) = with_copies(ports, bundle, &active).await?;
+    let asked = std::collections::HashSet::<_>::from_iter(asked);
+    missing.retain(|name| !asked.contains(name));
+    if !missing.is_empty() {
+        return Ok(proto::ConfigPushReply { missing, ..Default::default() });
+    }
+    let proto::ConfigPushRequest { comment, origin, dry_run, skip_unreachable, .. } = request;
+    let (version, main) = (request.base_version, &bundle.files()[0].0);
+    let basis = Basis { version, origin: &origin, author: &author, main };
+    let undone = if request.force { None } else { basis.undone(ports, &active, &bundle).await? };
     let plan = PushPlan {
         bundle: bundle.clone(),
         author,
-        comment: request.comment,
-        dry_run: request.dry_run,
-        skip_unreachable: request.skip_unreachable,
+        comment,
+        origin,
+        undone,
+        dry_run,
+        skip_unreachable,
     };
-    let mut reply = execute(ports, plan).await?;
+    let mut reply = execute(ports, &active, plan).await?;
     if let Some(error) = complete_file_error(&reply)
         && shared_part(bundle).await.is_ok()
     {
         let rejecting = reply.members.iter_mut().filter(|member| !is_valid(&member.diagnostics));
         rejecting.for_each(|member| member.diagnostics = vec![error.clone()]);
     }
-    let replaces =
-        matches!(reply.outcome(), proto::ConfigOutcome::Pushed | proto::ConfigOutcome::Acceptable);
     if let Some(own) = reply.members.first_mut() {
-        own.diagnostics.extend(warning.into_iter().chain(replaced.filter(|_| replaces)));
+        own.diagnostics.extend(warning);
     }
     Ok(reply)
 }
 
 /// Refuses a configuration that is empty or has a masked secret.
-fn check_text(bundle: &Bundle) -> Result<(), Status> {
+pub(super) fn check_text(bundle: &Bundle) -> Result<(), Status> {
     if bundle.is_blank() {
         return Err(Status::invalid_argument(
             "nothing was changed: the configuration is empty, so no client could send mail. If \
@@ -140,10 +153,12 @@ pub(crate) async fn rollback(
         bundle: of_files(old.files).await?,
         author,
         comment,
+        origin: "config rollback".to_owned(),
+        undone: None,
         dry_run: request.dry_run,
         skip_unreachable: request.skip_unreachable,
     };
-    execute(ports, plan).await
+    execute(ports, &ports.meta.active_configuration().await.unwrap_or_default(), plan).await
 }
 
 /// Removes the node-local settings from a complete configuration. Also returns a warning that names
@@ -162,20 +177,6 @@ async fn shared_part(bundle: Bundle) -> Result<(Bundle, Option<proto::Diagnostic
         ..Default::default()
     });
     Ok((shared, warning))
-}
-
-/// Warns if the active version came from another file, whose changes a node's own file may lack.
-async fn other_file_warning(ports: &Ports, bundle: &Bundle) -> Option<proto::Diagnostic> {
-    let Configuration { version, files, .. } = ports.meta.active_configuration().await?;
-    let (active, _) = files.first().filter(|(name, _)| *name != bundle.files()[0].0)?;
-    Some(proto::Diagnostic {
-        severity: proto::Severity::Warning.into(),
-        text: format!(
-            "this replaces version {version}, which came from another file ({active}), and drops \
-             the changes made there: `mtactl config rollback {version}` restores them"
-        ),
-        ..Default::default()
-    })
 }
 
 /// Checks a bundle on this node, on behalf of the node that is pushing it.
@@ -205,25 +206,30 @@ pub(crate) async fn wait(
     proto::ConfigAwaitReply { running: state.version, tried: state.tried, refused: state.refused }
 }
 
-async fn execute(ports: &Ports, plan: PushPlan) -> Result<proto::ConfigPushReply, Status> {
+/// Checks the plan's bundle, and activates it in place of `previous`.
+pub(super) async fn execute(
+    ports: &Ports,
+    previous: &Configuration,
+    plan: PushPlan,
+) -> Result<proto::ConfigPushReply, Status> {
     use proto::ConfigOutcome as Outcome;
-    if plan.comment.len() > MAX_COMMENT_BYTES {
+    if plan.comment.len().max(plan.origin.len()) > MAX_COMMENT_BYTES {
         return Err(Status::invalid_argument(format!(
-            "the comment is longer than {MAX_COMMENT_BYTES} bytes"
+            "the comment or the file's name is longer than {MAX_COMMENT_BYTES} bytes"
         )));
     }
-    let cluster = ports.meta.cluster().borrow().clone();
-    let active = cluster.configuration.as_ref().map_or(0, |c| c.version);
+    let (cluster, active) = (ports.meta.cluster().borrow().clone(), previous.version);
     let mut members = verify_everywhere(ports, &cluster, &plan.bundle, plan.dry_run).await;
     let silent = members.iter().any(|member| !member.unreachable.is_empty());
-    let same = (ports.meta.active_configuration().await)
-        .is_some_and(|c| c.version == active && c.files.as_slice() == plan.bundle.files());
+    let same = previous.files.as_slice() == plan.bundle.files();
     let refused = if members.iter().any(|member| !is_valid(&member.diagnostics)) {
         Some(Outcome::Rejected)
     } else if silent && !plan.skip_unreachable {
         Some(Outcome::Unreachable)
     } else if same {
         Some(Outcome::Unchanged)
+    } else if plan.undone.is_some() {
+        Some(Outcome::Outdated)
     } else if plan.dry_run {
         Some(Outcome::Acceptable)
     } else {
@@ -233,10 +239,16 @@ async fn execute(ports: &Ports, plan: PushPlan) -> Result<proto::ConfigPushReply
         outcome: outcome.into(),
         version,
         members,
-        missing: Vec::new(),
+        ..Default::default()
     };
     if let Some(outcome) = refused {
-        return Ok(reply(outcome, active, members));
+        let undone = plan.undone.filter(|_| outcome == Outcome::Outdated);
+        let (base_version, diff) = undone.map(|it| (it.since, it.diff)).unwrap_or_default();
+        return Ok(proto::ConfigPushReply {
+            base_version,
+            diff,
+            ..reply(outcome, active, members)
+        });
     }
     match propose(ports, active, &plan).await? {
         None => {
@@ -265,6 +277,7 @@ async fn propose(ports: &Ports, expected: u64, plan: &PushPlan) -> Result<Option
         pushed_at: Timestamp::now(),
         author: plan.author.clone(),
         comment: plan.comment.clone(),
+        origin: plan.origin.clone(),
         files,
     };
     let deadline = monotonic() + ports.peers.failover_timeout(PROPOSE_DEADLINE);
@@ -309,7 +322,8 @@ async fn committed_earlier(ports: &Ports, pushed: Configuration) -> Option<u64> 
     let known =
         cluster.wait_for(|c| c.configuration.as_ref().is_some_and(|c| c.version >= version));
     let _late = tokio::time::timeout(ANSWER_DEADLINE, known).await.is_err();
-    (ports.meta.configuration(version).await? == pushed).then_some(version)
+    let stored = ports.meta.configuration(version).await?;
+    (Configuration { origin: pushed.origin.clone(), ..stored } == pushed).then_some(version)
 }
 
 /// Checks a bundle on all members. This node's result comes first, then the others by node id.

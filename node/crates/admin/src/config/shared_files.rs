@@ -45,10 +45,8 @@ pub fn edited(bundle: &Bundle, own: &Path, files: &dyn Files) -> Vec<String> {
     if is_shared_part && let Ok(Ok(shared)) = Bundle::new(local.clone()).map(|b| b.shared_part()) {
         local = shared.into_files();
     }
-    // In a shared part, node-local lines have become comments.
-    let counts = |line: &&str| {
-        !is_shared_part || !(line.trim().is_empty() || line.trim_start().starts_with('#'))
-    };
+    // Comments replace the node-local lines of a shared part, and name a file's version.
+    let counts = |line: &&str| !(line.trim().is_empty() || line.trim_start().starts_with('#'));
     let differs = |((name, pushed), (_, local)): (&(String, String), &(String, String))| {
         let is_copy = pushed.lines().filter(counts).eq(local.lines().filter(counts));
         (!is_copy).then(|| path(name).display().to_string())

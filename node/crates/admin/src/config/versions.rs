@@ -31,13 +31,22 @@ pub(crate) async fn configuration(ports: &Ports, version: u64) -> Result<Configu
     })
 }
 
+pub(super) fn no_such_file(name: &str) -> Status {
+    Status::not_found(format!("the shared configuration has no file {name}"))
+}
+
 /// Returns the text of one version.
 pub(crate) async fn show(
     ports: &Ports,
     request: proto::ConfigShowRequest,
 ) -> Result<proto::ConfigShowReply, Status> {
     let active = ports.meta.cluster().borrow().configuration.as_ref().map_or(0, |c| c.version);
-    let configuration = configuration(ports, request.version).await?;
+    let mut configuration = configuration(ports, request.version).await?;
+    let is_shown = |name: &str| !Bundle::is_copy(name) && ["", name].contains(&&*request.file);
+    configuration.files.retain(|(name, _)| is_shown(name));
+    if configuration.files.is_empty() {
+        return Err(no_such_file(&request.file));
+    }
     let version = proto::ConfigVersion {
         version: configuration.version,
         pushed_ms: configuration.pushed_at.as_millis(),
@@ -122,7 +131,7 @@ async fn side(
         Some(What::Bundle(given)) => {
             let bundle = bundle(given.files).await?;
             let missing = missing(&bundle, given.asked).await?;
-            Ok((Side { label: "new".to_owned(), files: bundle.into_files() }, missing))
+            Ok((Side::new(bundle), missing))
         }
         Some(What::Version(version)) => version_side(ports, version).await,
         None => version_side(ports, 0).await,
@@ -130,7 +139,5 @@ async fn side(
 }
 
 async fn version_side(ports: &Ports, version: u64) -> Result<(Side, Vec<String>), Status> {
-    let configuration = configuration(ports, version).await?;
-    let label = format!("version {}", configuration.version);
-    Ok((Side { label, files: configuration.files }, Vec::new()))
+    Ok((Side::of(&configuration(ports, version).await?), Vec::new()))
 }

@@ -86,7 +86,12 @@ async fn with_others(
     let others = others.into_iter().map(other).collect();
     let shared = ports.meta.active_configuration().await.unwrap_or_default();
     let shared_version = shared.version;
-    let shared_files = shared.files.into_iter().map(|(name, _)| name).collect();
+    let shared_files = shared
+        .files
+        .into_iter()
+        .map(|(name, _)| name)
+        .filter(|it| !convoy_config::Bundle::is_copy(it))
+        .collect();
     proto::ReloadReply { others, missing, shared_version, shared_files, ..own }
 }
 

@@ -124,6 +124,15 @@ impl Service {
             .await
     }
 
+    /// Adds entries as they were stored elsewhere.
+    pub(crate) async fn merge(&self, mut entries: Vec<Suppression>) -> Result<(), Status> {
+        // An import takes a whole domain only as `*@example.com`.
+        for entry in entries.iter_mut().filter(|entry| entry.address.starts_with('@')) {
+            entry.address.insert(0, '*');
+        }
+        self.store(entries, Call::Import, Author::Operator, Effect::STORE).await.map(drop)
+    }
+
     pub(crate) async fn remove(
         &self,
         request: Request<RemoveSuppressionsRequest>,

@@ -32,7 +32,7 @@ const COUNTERS: [(Kind, &str, &str, &str); 4] = [
         Kind::SignaturesMissing,
         "failed to make",
         "DKIM signature(s)",
-        "find the domain with `grep 'DKIM signature'` in its log-file or in `journalctl -u mtad`",
+        "add a key for the domain, or set `dkim-sign no` for mail that needs none",
     ),
     (
         Kind::OutcomeUnknown,
@@ -63,6 +63,11 @@ pub(super) fn findings(ports: &Ports, now: Instant) -> Vec<HealthFinding> {
     let of_usage = usage.and_then(|(open, limit)| nearly_all_open(me, open.into(), limit));
     let mut increases = ports.monitor.increases.lock();
     let mut findings = of_node(me, totals, &mut increases, now);
+    // All nodes lack the same keys, so they share one finding.
+    if let Some(it) = findings.iter_mut().find(|it| it.is(Kind::SignaturesMissing)) {
+        let details = ports.delivery.unsigned_reasons().join("; ");
+        *it = HealthFinding { subject: String::new(), ..it.clone().with_details(&details) };
+    }
     findings.extend(of_filters(me, &verdicts, &mut increases, now));
     findings.extend(of_usage);
     findings

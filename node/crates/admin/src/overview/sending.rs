@@ -10,6 +10,7 @@ use convoy_config::settings::DeliveryType;
 use convoy_proto::admin::HealthFinding;
 use convoy_proto::finding::Kind;
 use convoy_proto::format::{is_by_breaker, resume_command};
+use convoy_proto::objects::Tenant;
 use convoy_proto::senders::{ListSendersRequest, Sender, SenderKind};
 use convoy_proto::suggestion::mtactl;
 
@@ -165,5 +166,54 @@ pub(super) async fn unusual_senders(ports: &Ports) -> Vec<HealthFinding> {
         let step = format!("if it is spam: {mark}{}{mark}", one.next_step());
         finding.since(one.unusual_since_ms).with_step(&step)
     };
-    senders.iter().filter(|one| one.is_unusual() && !one.stopped).map(finding).collect()
+    let directory = crate::objects::commit::directory(ports);
+    let created_at = |name: &str| Some(directory.get::<Tenant>(name)?.value.revision?.created_at);
+    suspects(&senders, created_at).map(finding).collect()
+}
+
+/// The unusual senders that need a finding. A tenant's user or key stands for the tenant. A tenant
+/// of less than a day has no usual rate yet, so only bounces or complaints make it a suspect.
+fn suspects(
+    all: &[Sender],
+    created_at: impl Fn(&str) -> Option<u64>,
+) -> impl Iterator<Item = &Sender> {
+    const DAY_MS: u64 = 86_400_000;
+    let is_tenant = |it: &Sender| it.kind() == SenderKind::Tenant;
+    all.iter().filter(move |one| {
+        let tenant = if is_tenant(one) { &one.name } else { &one.tenant };
+        let is_new = created_at(tenant).is_some_and(|at| one.unusual_since_ms < at + DAY_MS);
+        let mut own = all.iter().filter(|it| is_tenant(it) && it.name == *tenant).chain([*one]);
+        let is_disliked = own.any(|it| it.complaints > 0 || it.bounced > Some(it.last_hour / 20));
+        let stands_for_it = |it: &Sender| !is_tenant(it) && it.tenant == *tenant && it.is_unusual();
+        (one.is_unusual() && !one.stopped)
+            && (!is_new || is_disliked)
+            && !(is_tenant(one) && all.iter().any(|it| stands_for_it(it) && !it.stopped))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_is_one_finding_and_a_new_tenants_healthy_one_is_none() {
+        for (created_at, bounced, expected) in
+            [(0, 0, "ann"), (1 << 40, 0, ""), (1 << 40, 9, "ann")]
+        {
+            let (tenant, bounced) = ("acme".to_owned(), Some(bounced));
+            let base = Sender {
+                unusual_since_ms: 1 << 40,
+                last_hour: 99,
+                bounced,
+                tenant,
+                ..Sender::default()
+            };
+            let all =
+                [(SenderKind::Tenant, "acme"), (SenderKind::User, "ann")].map(|(kind, name)| {
+                    Sender { kind: kind.into(), name: name.into(), ..base.clone() }
+                });
+            let names: String = suspects(&all, |_| Some(created_at)).map(|it| &*it.name).collect();
+            assert_eq!(names, expected);
+        }
+    }
 }

@@ -8,8 +8,7 @@ use convoy_base::id::{GroupId, NodeId, Role};
 use convoy_state::api::{Meta, ReportError};
 use convoy_state::meta::model::throttle::restrain;
 use convoy_state::meta::model::{
-    Change, ChangeOutcome, Cluster, ConfigVersionInfo, Configuration, MemberLifecycle,
-    ReplicationFactor,
+    Change, ChangeOutcome, Cluster, Configuration, MemberLifecycle, ReplicationFactor,
 };
 use convoy_state::meta::pause::{PauseAction, PauseChange, PauseKind, PauseOutcome, PauseRules};
 use convoy_state::model::RaftGroupStatus;
@@ -153,12 +152,7 @@ impl FakeMetaGroup {
         let configuration = Configuration { version, ..configuration };
         self.versions.lock().push(configuration.clone());
         self.edit(|cluster| {
-            cluster.history.push(ConfigVersionInfo {
-                version,
-                pushed_at: configuration.pushed_at,
-                author: configuration.author.clone(),
-                comment: configuration.comment.clone(),
-            });
+            cluster.history.push(configuration.note());
             cluster.configuration = Some(configuration);
         });
         version

@@ -268,7 +268,8 @@ async fn old_versions_can_be_shown_compared_and_rolled_back_to() {
     nodes.push(user("one")).await;
     nodes.push(user("two")).await;
 
-    let show = |version, secrets| proto::ConfigShowRequest { version, secrets };
+    let show =
+        |version, secrets| proto::ConfigShowRequest { version, secrets, file: String::new() };
     let reply = nodes.client.config_show(show(1, false)).await.unwrap().into_inner();
     assert!(!reply.active && reply.files[0].text.contains("password ********"));
     let reply = nodes.client.config_show(show(0, true)).await.unwrap().into_inner();

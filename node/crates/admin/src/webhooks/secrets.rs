@@ -87,6 +87,11 @@ pub(super) async fn upkeep(ports: Arc<Ports>) {
     }
 }
 
+/// The webhook with its secrets sealed by the first of `keys`, if they can open them.
+pub(crate) fn resealed(keys: &SealingKeys, old: &StoredWebhook) -> Option<StoredWebhook> {
+    seal(keys, value(old).clone(), &open(keys, old).ok()?).ok()
+}
+
 /// Waits until all members seal with the same key, so that none loses the use of a webhook.
 async fn reseal(ports: &Ports) {
     let keys = ports.runtime.config().sealing.keys.clone();
@@ -95,8 +100,7 @@ async fn reseal(ports: &Ports) {
     for old in directory(ports).all_webhooks() {
         if value(&old).sealed_with != current
             && edits.len() < WEBHOOKS_PER_COMMAND
-            && let Ok(secrets) = open(&keys, &old)
-            && let Ok(new) = seal(&keys, value(&old).clone(), &secrets)
+            && let Some(new) = resealed(&keys, &old)
         {
             edits.push(put(new, version(&old)));
         }

@@ -66,12 +66,6 @@ pub enum JoinError {
     /// The token has expired.
     #[error("the token expired at {0}: create a new one with `mtactl cluster token`")]
     Expired(Timestamp),
-    /// The spool already contains the queue of a node.
-    #[error(
-        "{} already holds the queue of a node and may contain mail: join with an empty spool, or \
-         start without --join", .0.display()
-    )]
-    Occupied(PathBuf),
     /// The spool belongs to another cluster.
     #[error(
         "{} belongs to {node} of cluster {cluster}, but the token belongs to another cluster: \
@@ -123,7 +117,7 @@ pub enum JoinError {
 /// Whether a spool still has to join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
-    /// The spool is empty and can join.
+    /// The spool belongs to no cluster, and can join.
     Fresh,
     /// The node is already a member of the token's cluster and only needs to start.
     Member,
@@ -133,7 +127,7 @@ pub enum Readiness {
 ///
 /// # Errors
 ///
-/// Fails if the spool belongs to another cluster or already holds a queue.
+/// Fails if the spool belongs to another cluster.
 pub fn check(
     spool: &Path,
     credentials: &Credentials,
@@ -152,14 +146,12 @@ pub fn check(
             cluster: loaded.card.cluster.clone(),
         });
     }
-    let store = spool.join("store");
-    let occupied = std::fs::read_dir(&store).is_ok_and(|mut entries| entries.next().is_some());
-    if occupied { Err(JoinError::Occupied(spool.to_owned())) } else { Ok(Readiness::Fresh) }
+    Ok(Readiness::Fresh)
 }
 
 /// Asks the member at `address` for the shared configuration, without using up the token. Returns
-/// `None` if the member is of an earlier release or declines; [`join`] reports any reason that
-/// also prevents joining.
+/// `None` if the member is of an earlier release or does not know the token, which it also
+/// forgets if this node has used it before.
 ///
 /// # Errors
 ///
@@ -174,7 +166,13 @@ pub async fn preview(
     let stream = connect_in_time(address, token.fingerprint).await?;
     let request = proto::PreviewRequest { secret: token.secret.to_vec().into() };
     let asking = async { client(stream).await?.preview(request).await };
-    Ok(asking.await.ok().map(Response::into_inner))
+    match asking.await {
+        Ok(reply) => Ok(Some(reply.into_inner())),
+        Err(status) if matches!(status.code(), Code::Unauthenticated | Code::Unimplemented) => {
+            Ok(None)
+        }
+        Err(status) => Err(error_from_status(address, &status)),
+    }
 }
 
 /// Joins the cluster through the member at `address` and stores the credentials that it issues.

@@ -32,12 +32,17 @@ const NEW_TOKEN_WAIT: Duration = Duration::from_secs(1);
 pub struct JoinService {
     meta: Arc<dyn Meta>,
     partitions: u32,
+    own: OwnSettings,
 }
+
+/// Reads the fields of a preview that come from this node's own files. It blocks.
+pub type OwnSettings = Arc<dyn Fn() -> std::io::Result<proto::PreviewReply> + Send + Sync>;
 
 /// Creates the gRPC server. New nodes are given this node's partition count.
 #[must_use]
-pub fn server(meta: Arc<dyn Meta>, partitions: u32) -> JoinServer<JoinService> {
-    JoinServer::new(JoinService { meta, partitions }).max_decoding_message_size(MAX_REQUEST_BYTES)
+pub fn server(meta: Arc<dyn Meta>, partitions: u32, own: OwnSettings) -> JoinServer<JoinService> {
+    JoinServer::new(JoinService { meta, partitions, own })
+        .max_decoding_message_size(MAX_REQUEST_BYTES)
 }
 
 #[tonic::async_trait]
@@ -59,7 +64,11 @@ impl Join for JoinService {
         }
         let active = self.meta.active_configuration().await.unwrap_or_default();
         let files = active.files.into_iter().map(|(name, text)| ConfigurationFile { name, text });
-        Ok(Response::new(proto::PreviewReply { version: active.version, files: files.collect() }))
+        let own = Arc::clone(&self.own);
+        let own =
+            tokio::task::spawn_blocking(move || own()).await.map_err(std::io::Error::other)??;
+        let (version, files) = (active.version, files.collect());
+        Ok(Response::new(proto::PreviewReply { version, files, ..own }))
     }
 
     async fn join(

@@ -344,10 +344,6 @@ async fn spool_can_join_only_one_cluster() {
     let credentials = Arc::new(Credentials::open(spool.path()).unwrap());
     let fresh = NodeCredentials { credentials, spool };
     assert_eq!(check(&fresh, &token).unwrap(), Readiness::Fresh);
-    std::fs::create_dir(fresh.spool.path().join("store")).unwrap();
-    assert_eq!(check(&fresh, &token).unwrap(), Readiness::Fresh);
-    std::fs::write(fresh.spool.path().join("store/CURRENT"), "").unwrap();
-    assert!(matches!(check(&fresh, &token), Err(JoinError::Occupied(_))));
 }
 
 #[tokio::test]

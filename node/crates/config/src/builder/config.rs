@@ -45,8 +45,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
     let source_hosts = egress::EgressSources::default().resolve(&ways);
     let mut server = server::server(&global, root, host_name, source_hosts, diagnostics);
     let listeners = listener::listeners(root, diagnostics);
-    server.web.tls =
-        listener::default_tls(&listeners, &global).map(|usual| web::tls(usual, &global));
+    server.web.tls = listener::default_tls(&listeners, &global).map(|it| web::tls(it, &global));
     server.dummy_smtp = dummy_smtp::dummy_smtp(&global, &listeners, diagnostics);
     let processors = processors::processors(root, &macros, diagnostics);
     let (acct_files, event_stream) = acct_file::acct_files(root, &processors.0, diagnostics);
@@ -97,6 +96,8 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         server,
         is_part: false,
         warnings: Vec::new(),
+        file_warnings: Vec::new(),
+        copies: Vec::new(),
         warnings_without_replicated_keys: Vec::new(),
         rules,
         vmta_index: VmtaIndex::default(),

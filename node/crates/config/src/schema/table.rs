@@ -29,6 +29,15 @@ pub(crate) fn row(name: &str, scope: Scope) -> Option<&'static Directive> {
     named(name).iter().find(|row| row.scopes.contains(&scope)).copied()
 }
 
+/// Directives that name a file whose content is itself part of the configuration.
+pub(crate) const FILE_DIRECTIVES: [&str; 5] = [
+    "include",
+    "address-file",
+    "body-pattern-file",
+    "include-headers-from",
+    "precached-domains-file",
+];
+
 /// The legacy per-hour directives and the rate directives that replace them.
 const PER_HOUR: &[(&str, &str)] =
     &[("max-msg-per-hour", "max-msg-rate"), ("backoff-max-msg-per-hour", "backoff-max-msg-rate")];

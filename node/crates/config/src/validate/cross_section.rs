@@ -15,7 +15,7 @@ use crate::builder::pattern_list::{PatternAction, pattern_actions};
 use crate::builder::signature::identity;
 use crate::checker::{Checked, Setting};
 use crate::combine;
-use crate::diagnostic::{Diagnostic, Diagnostics, did_you_mean};
+use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::model::address_list::is_complete;
 use crate::model::pseudo_queues::sends_nothing;
 use crate::model::smtp_hosts::parse_smtp_hosts;
@@ -104,7 +104,8 @@ impl<'a> Check<'a> {
                     |name: &&str| !takes_address || !name.eq_ignore_ascii_case(BY_SOURCE_IP);
                 for name in names(setting).into_iter().filter(is_name) {
                     if !known.contains(name) {
-                        let error = unknown(&setting.item(name), name, target, known.clone());
+                        let error =
+                            unknown(&setting.item(name), name, target, known, self.diagnostics);
                         self.diagnostics.push(error);
                     }
                 }
@@ -140,7 +141,6 @@ impl<'a> Check<'a> {
     fn results_of_pattern_lists(&mut self) {
         let lists = Target::Section(Scope::PatternList);
         let (vmtas, known_lists) = (self.names(Target::VmtaOrPool), self.names(lists));
-        let mut errors = Vec::new();
         let mut pending: Vec<&Checked> =
             self.root.sections.iter().filter(|s| s.scope == Scope::PatternList).collect();
         while let Some(list) = pending.pop() {
@@ -155,12 +155,12 @@ impl<'a> Check<'a> {
                     PatternAction::Nested(_) | PatternAction::Priority(_) => continue,
                 };
                 let is_known = |known: &&str| known.eq_ignore_ascii_case(name.as_str());
-                if !known.iter().any(is_known) {
-                    errors.push(unknown(name, name.as_str(), target, known.clone()));
+                if !known.contains(name.as_str()) && !known.iter().any(is_known) {
+                    let error = unknown(name, name.as_str(), target, known, self.diagnostics);
+                    self.diagnostics.push(error);
                 }
             }
         }
-        errors.into_iter().for_each(|error| self.diagnostics.push(error));
     }
 
     /// Checks that no pool has the same name as a virtual MTA, that every pool has members, and
@@ -472,7 +472,13 @@ fn untrusted_source(config: &Config) -> View<'_> {
     View::new(Scope::Source, wide.map(|(_, settings)| settings).chain([&table.base]).collect())
 }
 
-fn unknown(at: &Text, name: &str, target: Target, known: HashSet<&str>) -> Diagnostic {
+fn unknown(
+    at: &Text,
+    name: &str,
+    target: Target,
+    known: &HashSet<&str>,
+    earlier: &Diagnostics,
+) -> Diagnostic {
     let what = match target {
         Target::VmtaOrPool => "virtual MTA or pool",
         Target::Vmta => "virtual MTA",
@@ -483,9 +489,7 @@ fn unknown(at: &Text, name: &str, target: Target, known: HashSet<&str>) -> Diagn
         let help = format!("give a name: {BY_SOURCE_IP} is for default-virtual-mta only");
         return error.with_help(help);
     }
-    let mut known: Vec<_> = known.into_iter().collect();
-    known.sort_unstable();
-    error.with_optional_help(did_you_mean(name, known))
+    error.with_optional_help(earlier.suggest(name, known.iter().copied()))
 }
 
 /// Whether the methods in `dkim-query-method` include one that receivers can retrieve a key with.

@@ -130,7 +130,7 @@ fn queues(all: &[&Checked], diagnostics: &mut Diagnostics) {
         }
         let message =
             format!("no mail is routed to the queue `{name}`: this section has no effect");
-        let help = did_you_mean(&name, known.iter().map(String::as_str));
+        let help = diagnostics.suggest(&name, known.iter().map(String::as_str));
         let warning = Diagnostic::warning(&section.argument, message);
         diagnostics.push(warning.with_optional_help(help));
     }
@@ -152,7 +152,7 @@ fn queue_filters(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostic
             let message = format!("there is no virtual MTA `{name}`: no record matches this queue");
             let help = match config.pools.keys().any(|pool| is_same_name(pool)) {
                 true => Some("this is a pool: name its member virtual MTAs instead".to_owned()),
-                false => did_you_mean(name, vmtas.iter().copied()),
+                false => diagnostics.suggest(name, vmtas.iter().copied()),
             };
             let warning = Diagnostic::warning(&setting.item(pattern), message);
             diagnostics.push(warning.with_optional_help(help));

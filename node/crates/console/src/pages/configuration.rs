@@ -74,7 +74,7 @@ async fn changes(context: &Context, previous: Option<u64>, version: u64) -> Load
 }
 
 async fn whole_text(context: &Context, version: u64) -> Loaded<Vec<(&'static str, String)>> {
-    let request = ConfigShowRequest { version, secrets: false };
+    let request = ConfigShowRequest { version, ..Default::default() };
     let files = context.read(Admin::config_show, request).await?.files;
     let lines = files.iter().flat_map(|file| {
         let text = file.text.lines().map(|line| ("same", line.to_owned()));

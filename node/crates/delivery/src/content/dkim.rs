@@ -196,6 +196,12 @@ impl Signer {
         counts.map(|(cause, (sent, held))| (cause, read(sent), read(held))).collect()
     }
 
+    /// The first three reasons that have been logged, in the order of their texts.
+    pub(crate) fn reasons(&self) -> Vec<String> {
+        let all: std::collections::BTreeSet<_> = self.logged.lock().iter().cloned().collect();
+        all.into_iter().take(3).collect()
+    }
+
     /// The keys that have signed since the previous call: `DOMAIN/SELECTOR` in lower case, and the
     /// DNS record that receivers need.
     pub(crate) fn take_used_keys(&self) -> Vec<(String, String)> {

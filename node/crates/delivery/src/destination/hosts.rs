@@ -173,8 +173,8 @@ impl Hosts {
         }
         let (text, retry_at) = (failure.verdict.text(), (!failure.bounces_all()).then_some(until));
         queue.shared.observer.status.failed(&queue.name, now, text, retry_at);
-        // A temporary reply comes from a smart host that works, and usually asks for less mail.
-        if !outcome.reply.starts_with('4') && failure.kind != FailureKind::NoSource {
+        // A smart host with a temporary reply works, and so does one whose greeting a pattern matches.
+        if !outcome.reply.starts_with(['2', '4']) && failure.kind != FailureKind::NoSource {
             report_smart_host(queue, Some((text, wait + CONNECT_HOLD_MAX)));
         }
         tracing::info!("{}: {text}", queue.name);

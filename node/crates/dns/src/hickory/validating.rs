@@ -60,7 +60,7 @@ pub(super) struct Anchors {
 
 pub(super) fn read_anchors(path: &Path) -> Result<Anchors, AnchorsError> {
     let content = |fault: String| AnchorsError::Content { path: path.to_owned(), fault };
-    let text = convoy_config::text::read_file(path, ANCHORS_MAX_BYTES)
+    let text = convoy_config::source::read_text(path, ANCHORS_MAX_BYTES)
         .map(|file| convoy_config::text::visible(&file).replace('\u{a0}', " "))
         .map_err(|source| AnchorsError::Read { path: path.to_owned(), source })?;
     let keys = text.lines().any(|line| {

@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use convoy_config::text::{is_invisible, read_file};
+use convoy_config::source::read_text;
+use convoy_config::text::is_invisible;
 use hyper::header::{
     CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue,
     TRANSFER_ENCODING,
@@ -45,7 +46,7 @@ pub enum HeaderFileError {
 /// Fails if the file cannot be read, or if a line is not a valid or permitted header.
 pub fn load(path: &Path) -> Result<HeaderMap, HeaderFileError> {
     let unreadable = |why: String| HeaderFileError::Unreadable { path: path.to_owned(), why };
-    let text = read_file(path, FILE_MAX_BYTES as u64).map_err(|error| {
+    let text = read_text(path, FILE_MAX_BYTES as u64).map_err(|error| {
         unreadable(match error.kind() {
             std::io::ErrorKind::FileTooLarge => {
                 "the file is too large for a header file".to_owned()

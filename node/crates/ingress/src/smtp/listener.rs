@@ -16,7 +16,7 @@ use actix::{
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use convoy_config::settings::Config;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tracing::warn;
@@ -60,6 +60,22 @@ pub fn bind_floating(
         }
         bound => bound,
     }
+}
+
+/// Like [`bind`], for an address that overlaps those of listeners which are about to be closed.
+/// The port thus stays open, and they remain if the reload fails.
+pub(crate) fn bind_beside(
+    address: SocketAddr,
+    leaving: &[&StdListener],
+) -> io::Result<StdListener> {
+    let share = |shares| leaving.iter().try_for_each(|it| SockRef::from(it).set_reuse_port(shares));
+    let socket = new_socket(address)?;
+    socket.set_reuse_port(true)?;
+    share(true)?;
+    let bound = listen(socket, address);
+    share(false)?;
+    SockRef::from(bound.as_ref().map_err(io::Error::kind)?).set_reuse_port(false)?;
+    bound
 }
 
 /// Whether `address` is not a floating address and cannot be bound on this machine.

@@ -53,6 +53,10 @@ struct User {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     password: Option<String>,
+    /// Present after a creation if the configuration does not let the user send, and says why.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    warning: Option<String>,
 }
 
 /// Further settings of a user.
@@ -269,7 +273,12 @@ async fn resume_user_delivery(
 
 fn versioned(reply: proto::UserReply) -> Versioned<User> {
     let user = User::new(reply.options, reply.user.unwrap_or_default());
-    let user = User { password: non_empty(reply.password), configured: reply.configured, ..user };
+    let user = User {
+        password: non_empty(reply.password),
+        configured: reply.configured,
+        warning: non_empty(reply.warning),
+        ..user
+    };
     Versioned::new(user.version, user)
 }
 
@@ -293,6 +302,7 @@ impl User {
             configured: false,
             options: UserOptions { transactional: options.and_then(|it| it.transactional) },
             password: None,
+            warning: None,
         }
     }
 }

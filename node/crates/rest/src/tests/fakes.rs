@@ -343,6 +343,8 @@ fake_queue! {
     set_queue_mode(SetQueueModeRequest) -> admin::SwitchReply = empty;
     disable_source(DisableSourceRequest) -> admin::SwitchReply = empty;
     enable_source(EnableSourceRequest) -> admin::SwitchReply = empty;
+    config_show(ConfigShowRequest) -> admin::ConfigShowReply = empty;
+    config_edit(ConfigEditRequest) -> admin::ConfigPushReply = empty;
     set_diversion(SetDiversionRequest) -> admin::SwitchReply = empty;
     disabled_sources(DisabledSourcesRequest) -> admin::DisabledSourcesReply = empty;
     schedule(ScheduleRequest) -> admin::ScheduleReply = empty;

@@ -91,6 +91,10 @@ operator+read | MessageEvents.read | [Delivery, Bounce], after: "end", since_ms:
 operator | Admin.disable_source | reenable_after_ms: 2000 | POST /sources/disable {"source":"::1","pattern":"d","reenable_after_seconds":2}
 operator | Admin.enable_source | source: "::1" | POST /sources/enable {"source":"::1","pattern":"d"}
 operator | Admin.set_diversion | pool: "p", domain: "d", enabled: true | POST /pools/diversion {"pool":"p","domain":"d","enabled":true}
+monitor | Admin.config_show | file: "" | GET /config/files
+monitor | Admin.config_show | file: "d/a" | GET /config/files/d%2Fa
+admin | Admin.config_edit | text: Some("x"), base_version: 2 | PUT /config/files/a {"text":"x","version":2}
+admin | Admin.config_edit | text: None, base_version: 0, comment: "", dry_run: true | DELETE /config/files/a?dry_run=true
 monitor | Controllers.list | provider: "d", scope: SenderDomain, subject: "s" | GET /shaping?provider=d&scope=sender-domain&subject=s
 operator | Controllers.fix | per_hour: Some(60), connections: None }), duration_ms: 2000 | POST /shaping/fix {"provider":"d","per_hour":60,"duration_seconds":2}
 operator | Controllers.reset | provider: "d", scope: Connection | POST /shaping/reset {"provider":"d","scope":"connection"}

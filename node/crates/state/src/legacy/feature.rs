@@ -60,6 +60,8 @@ pub enum Feature {
     PauseNotes,
     /// The diversions of pools around blocked members.
     PoolRouting,
+    /// The origin of a version of the shared configuration.
+    PushOrigins,
     /// The reason of a recipient's last outcome as a type, and the count of its limited deferrals.
     Reasons,
     /// The secrets for the tokens in unsubscribe links and `X-Convoy-Ref`.
@@ -165,6 +167,7 @@ impl Feature {
             | Self::LargeConfigurations
             | Self::OutcomeLimits
             | Self::Reasons => 6,
+            Self::PushOrigins => 7,
         }
     }
 

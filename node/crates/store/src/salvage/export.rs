@@ -7,23 +7,21 @@ mod mail;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::Write;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::backup::{ExportedReplica, MailSection, MailSummary};
-use convoy_proto::sections::{MAIL_HEAD, Writer};
+use convoy_proto::backup::{ExportedMail, ExportedReplica, MailSummary};
 use convoy_proto::storage as proto;
 use convoy_state::format::formats;
 use convoy_state::machine::{MachineError, StateMachine as _};
 use convoy_state::meta::apply::MetaMachine;
 use convoy_state::partition::apply::machine::PartitionMachine;
-use prost::Message as _;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
-use self::mail::{Collected, Export, not_written};
+use self::mail::{Collected, Export};
 use super::partition::{self, SalvageReport};
 use super::replica::{Replica, restore_identity};
 use crate::db::database::salvage::DamagedDatabase;
@@ -32,7 +30,7 @@ use crate::db::{StoreError, keys};
 use crate::open::{LAYOUT, QueueError};
 use crate::repair::rebuild::{is_rebuilding, kept_copy};
 
-/// Writes the queued mail in `store` to `file`, and tells `warn` what it cannot read. `scratch` is
+/// Gives the queued mail in `store` to `sink`, and tells `warn` what it cannot read. `scratch` is
 /// an empty directory, which the caller removes. This function blocks.
 ///
 /// # Errors
@@ -41,24 +39,20 @@ use crate::repair::rebuild::{is_rebuilding, kept_copy};
 pub fn export<'a>(
     store: &Path,
     scratch: &Path,
-    file: &'a mut dyn Write,
+    sink: &'a mut dyn FnMut(ExportedMail) -> io::Result<()>,
     warn: &'a mut dyn FnMut(String),
 ) -> Result<MailSummary, QueueError> {
     // During a rebuild, the old store has mail that the new one has not received yet.
     let has_aside = kept_copy(store).exists() && (is_rebuilding(store) || !store.exists());
     let aside = has_aside.then(|| kept_copy(store));
     let own = (store.exists() || !has_aside).then(|| store.to_owned());
-    let file = Writer::new(file, MAIL_HEAD).map_err(not_written)?;
-    let mut export = Export { file, summary: MailSummary::default(), warn };
+    let mut export = Export { sink, summary: MailSummary::default(), warn };
     let mut locks = Vec::new();
     for (number, dir) in own.into_iter().chain(aside).enumerate() {
         locks.push((lock(&dir).map_err(QueueError::opening)?, lock_database(&dir)?));
         export.store(&dir, &scratch.join(number.to_string()))?;
     }
-    let Export { mut file, summary, .. } = export;
-    let last = MailSection { mail: None, summary: Some(summary.clone()) };
-    file.section(&last.encode_to_vec()).and_then(|()| file.finish()).map_err(not_written)?;
-    Ok(summary)
+    Ok(export.summary)
 }
 
 /// Takes RocksDB's own lock, which is the only one that a node of an older version holds.

@@ -8,14 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use convoy_base::id::{Locator, NodeId};
 use convoy_message::outcome::Class;
-use convoy_proto::backup::MailSection;
-use convoy_proto::sections::{MAIL_HEAD, MAX_MAIL_BYTES, Reader};
 use convoy_state::api::{DeliverySource, Handling, Inbox as _};
 use convoy_state::damage::{DamageLog, FileKind, Repair};
 use convoy_state::model::BodyFault;
 use convoy_state::sharing::{BodyOwner, Sharing};
 use convoy_state::testing;
-use prost::Message as _;
 use tempfile::TempDir;
 
 use crate::db::FatalHook;
@@ -127,19 +124,14 @@ impl Spool {
 
     /// Exports the mail, checks its bodies, and returns their number and the warnings.
     fn exported(&self) -> (usize, Vec<String>) {
-        let (scratch, mut file, mut warnings) =
-            (TempDir::new().unwrap(), Vec::<u8>::new(), Vec::new());
-        export(&self.dir, scratch.path(), &mut file, &mut |line| warnings.push(line)).unwrap();
-        let mut reader = Reader::new(&file[MAIL_HEAD.len()..], MAIL_HEAD, "export", MAX_MAIL_BYTES);
-        let mut count = 0;
-        while let Some(section) = reader.section().unwrap() {
-            let Some(mail) = MailSection::decode(section.as_slice()).unwrap().mail else {
-                continue;
-            };
+        let (scratch, mut count, mut warnings) = (TempDir::new().unwrap(), 0, Vec::new());
+        let mut check = |mail: convoy_proto::backup::ExportedMail| {
             let id = convoy_state::codec::read_envelope(&mail.envelope).unwrap().id;
             assert_eq!(mail.body, text(id.0));
             count += 1;
-        }
+            Ok(())
+        };
+        export(&self.dir, scratch.path(), &mut check, &mut |line| warnings.push(line)).unwrap();
         (count, warnings)
     }
 

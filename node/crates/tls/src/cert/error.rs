@@ -83,8 +83,7 @@ pub(crate) fn read(path: &Path) -> Result<zeroize::Zeroizing<Vec<u8>>, TlsError>
 pub(crate) fn read_as_it_is(path: &Path) -> Result<zeroize::Zeroizing<Vec<u8>>, TlsError> {
     use std::io::Read as _;
     let failed = |source| TlsError::Read { path: path.to_owned(), source };
-    let file = std::fs::File::open(path).map_err(failed)?;
-    let size = file.metadata().map_err(failed)?.len();
+    let (file, size) = convoy_config::source::open(path).map_err(failed)?;
     if size > FILE_MAX_BYTES {
         return Err(failed(io::Error::other("the file is too large for a certificate file")));
     }

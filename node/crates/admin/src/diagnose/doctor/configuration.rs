@@ -1,7 +1,7 @@
 //! Repeats the warnings about the configuration in effect, which a push or a reload shows only
 //! once.
 
-use convoy_config::Diagnostic;
+use convoy_config::diagnostic::{Diagnostic, condensed};
 use convoy_proto::admin::DoctorFinding;
 
 use super::call::Call;
@@ -21,6 +21,7 @@ pub(super) fn check(call: &Call<'_>) -> Vec<DoctorFinding> {
 
 fn judge(mut warnings: Vec<Diagnostic>) -> Vec<DoctorFinding> {
     warnings.retain(|one| !Warning::NoLogFile.is(one));
+    let warnings = condensed(&warnings);
     let mut found: Vec<_> = warnings.iter().take(LISTED_MAX).map(finding).collect();
     if warnings.len() > LISTED_MAX {
         let detail = format!("there are {} more warnings", warnings.len() - LISTED_MAX);

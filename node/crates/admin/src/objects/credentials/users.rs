@@ -17,6 +17,7 @@ use tonic::Status;
 use crate::objects::page::page_with;
 use crate::objects::{commit, stops};
 use crate::ports::Ports;
+use crate::rpc::reply::off_thread;
 
 /// The maximum length of a name, which is that of an email address.
 const MAX_NAME_BYTES: usize = 254;
@@ -34,7 +35,10 @@ pub(crate) async fn create(ports: &Ports, request: CreateUserRequest) -> Result<
     let options = options.map(|options| StoredOptions::of_user(&name, options));
     let user = User { name, tenant, source, ..User::default() };
     let user = commit::create_with(ports, user, secret.unwrap_or_default(), options).await?;
-    Ok(reply(ports, (user, true), password))
+    let (config, User { name, source, .. }) = (ports.runtime.config(), user.clone());
+    let check = move || config.user_warning(&name, Some(&*source).filter(|it| !it.is_empty()));
+    let warning = off_thread(check).await.ok().flatten().unwrap_or_default();
+    Ok(UserReply { warning, ..reply(ports, (user, true), password) })
 }
 
 pub(crate) async fn update(ports: &Ports, request: UpdateUserRequest) -> Result<UserReply, Status> {
@@ -136,7 +140,7 @@ pub(crate) async fn delete(ports: &Ports, request: NameRequest) -> Result<Delete
 /// The reply with a stored user and its options. `password` is a generated one, or empty.
 fn reply(ports: &Ports, (user, changed): (User, bool), password: String) -> UserReply {
     let options = Some(commit::directory(ports).user_options(&user.name));
-    UserReply { user: Some(user), changed, password, options, configured: false }
+    UserReply { user: Some(user), changed, password, options, ..UserReply::default() }
 }
 
 fn is_configured(ports: &Ports, name: &str) -> bool {

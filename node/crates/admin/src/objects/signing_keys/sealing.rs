@@ -18,7 +18,7 @@ use crate::rpc::fan_out::{self, Scope};
 const PAGE: usize = 1000;
 
 /// What a key's sealed secret is bound to.
-pub(super) fn owner(key: &DkimKey) -> Owner<'_> {
+pub(crate) fn owner(key: &DkimKey) -> Owner<'_> {
     Owner { tenant: &key.tenant, name: &key.name }
 }
 

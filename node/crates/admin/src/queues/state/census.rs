@@ -12,7 +12,7 @@ use std::time::Duration;
 use convoy_base::clock::{self, Timestamp, monotonic};
 use convoy_base::id::QueueName;
 use convoy_config::Config;
-use convoy_message::{Envelope, Outcomes};
+use convoy_message::{Envelope, Outcomes, Status};
 use convoy_proto::admin::QueueRow;
 use convoy_proto::backlog::{Cause, CensusRequest, LimitInUse, QueueCensus, Stuck, Waiting};
 use convoy_proto::waves::Wave;
@@ -281,7 +281,10 @@ impl<'a> Tally<'a> {
             _ => return,
         }
         let received = envelope.received_at;
-        if let Some(last) = &open.last {
+        // Mail that was only moved to this queue has a last outcome, but no failure.
+        if let Some(last) =
+            open.last.as_ref().filter(|it| open.attempts > 0 || it.status != Status(4, 0, 0))
+        {
             let waited_s = now.since(open.first_attempt_at.unwrap_or(received)).as_secs();
             self.deferred.push(stuck::Deferred { reply: last.reply.clone(), waited_s, weight });
         }

@@ -33,8 +33,8 @@ macro_rules! from_file {
             .doc(concat!(
                 "Like ",
                 $name,
-                ", but the value is the only line of this file. Each node reads its own file at \
-                 startup and at every reload, so the value is not part of the shared configuration."
+                ", but the value is the only line of this file. It is read at startup and at \
+                 every reload. A node without the file uses the cluster's sealed copy."
             ))
     };
 }

@@ -8,7 +8,6 @@ use super::{Verdicts, is_on, report, sections, warning};
 use crate::checker::Checked;
 use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::lookup::AUTH_SOURCE;
-use crate::position::Text;
 use crate::schema::directive::Scope;
 use crate::settings::{Config, SmtpUser, UserMethod};
 
@@ -117,33 +116,49 @@ pub(super) fn check(
     let mut seen = BTreeSet::new();
     for section in sections(root, Scope::SmtpUser).filter(|section| seen.insert(&section.name)) {
         let Some(user) = config.users.get(&section.name) else { continue };
-        let (at, credential) = (&section.argument, Credential::of(user));
-        let logins = accesses.iter().filter(|access| access.obstacle(credential).is_none());
-        let logins: Vec<Access> = logins.copied().collect();
-        if logins.is_empty() {
-            let obstacles = accesses.iter().filter_map(|access| access.obstacle(credential));
-            let obstacle = obstacles.max().unwrap_or(Obstacle::NoService);
-            let message = format!("user `{}` cannot log in: {}", user.name, obstacle.reason());
-            locked_out.push(warning(at, message, obstacle.help(config)));
+        let login = (&*user.name, user.source.as_deref(), Credential::of(user));
+        match problem(config, login, &accesses) {
+            Some((true, message, help)) => {
+                locked_out.push(warning(&section.argument, message, help))
+            }
+            Some((_, message, help)) => denied.push(warning(&section.argument, message, help)),
+            None => {}
         }
-        denied.extend(relaying_denied(config, user, at, &logins));
     }
     report(locked_out, diagnostics);
     report(denied, diagnostics);
     report(impossible_requirements(config, clients), diagnostics);
 }
 
-/// Warns if a login does not let the user relay. `logins` are the clients that can log in as it.
-fn relaying_denied(
+impl Config {
+    /// Why a stored user with this `source` cannot send, and what to change. This can take a while.
+    #[must_use]
+    pub fn user_warning(&self, name: &str, source: Option<&str>) -> Option<String> {
+        let clients = super::clients::all(self).filter(|_| !self.is_part)?;
+        let accesses = clients.iter().map(Access::of).collect();
+        let (_, message, help) = problem(self, (name, source, Credential::Hash), &accesses)?;
+        Some(format!("{message}; {help}"))
+    }
+}
+
+/// Why a user cannot send: whether its login fails, the message and the help.
+fn problem(
     config: &Config,
-    user: &SmtpUser,
-    at: &Text,
-    logins: &[Access],
-) -> Option<Diagnostic> {
-    let source = user.source.as_deref().unwrap_or(AUTH_SOURCE);
+    (name, source, credential): (&str, Option<&str>, Credential),
+    accesses: &BTreeSet<Access>,
+) -> Option<(bool, String, String)> {
+    let logins = accesses.iter().filter(|access| access.obstacle(credential).is_none());
+    let logins: Vec<Access> = logins.copied().collect();
+    if logins.is_empty() {
+        let obstacles = accesses.iter().filter_map(|access| access.obstacle(credential));
+        let obstacle = obstacles.max().unwrap_or(Obstacle::NoService);
+        let message = format!("user `{name}` cannot log in: {}", obstacle.reason());
+        return Some((true, message, obstacle.help(config).to_owned()));
+    }
+    let source = source.unwrap_or(AUTH_SOURCE);
     let section = config.rules.sources.named.get(source);
     // The user's own source has the highest precedence, and a `no` in it is deliberate.
-    if logins.is_empty() || section.is_some_and(|own| !own.all(RELAYING).is_empty()) {
+    if section.is_some_and(|own| !own.all(RELAYING).is_empty()) {
         return None;
     }
     // `relay-domain *` lets every client relay.
@@ -164,10 +179,9 @@ fn relaying_denied(
     } else {
         return None;
     };
-    let message =
-        format!("user `{}` {extent}: a login is followed by `relaying denied`", user.name);
+    let message = format!("user `{name}` {extent}: a login is followed by `relaying denied`");
     let help = format!("set {RELAYING} yes in <source {source}>, or no if this is intended");
-    Some(warning(at, message, help))
+    Some((false, message, help))
 }
 
 /// Finds `require-auth` lines for clients that cannot log in as any user.

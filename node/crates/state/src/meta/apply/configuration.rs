@@ -110,7 +110,7 @@ pub(super) fn push(
 pub(super) fn add(
     cluster: &mut Cluster,
     expected: u64,
-    row: proto::Configuration,
+    mut row: proto::Configuration,
     hashes: Vec<Bytes>,
     changes: &mut dyn Changes,
 ) -> Result<CommandResult, MachineError> {
@@ -120,6 +120,9 @@ pub(super) fn add(
     };
     if active != expected || version == 0 || row.files.is_empty() == hashes.is_empty() {
         return Ok(CommandResult::Refused);
+    }
+    if !Feature::PushOrigins.is_enabled_at(cluster.level) {
+        row.origin.clear();
     }
     changes.put(Table::State, &keys::version_row(version), &row.encode_to_vec());
     if !hashes.is_empty() {

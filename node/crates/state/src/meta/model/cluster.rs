@@ -181,6 +181,8 @@ pub struct Configuration {
     pub author: String,
     /// The comment given with the push.
     pub comment: String,
+    /// The host and path of the pushed file, or the command that has made this version.
+    pub origin: String,
     /// The name and text of the main file, followed by those of the included files.
     pub files: Vec<(String, String)>,
 }
@@ -196,6 +198,8 @@ pub struct ConfigVersionInfo {
     pub author: String,
     /// The comment given with the push.
     pub comment: String,
+    /// The host and path of the pushed file, or the command that has made this version.
+    pub origin: String,
 }
 
 /// A secret from which TLS session ticket keys are derived.

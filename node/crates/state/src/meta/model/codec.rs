@@ -189,6 +189,7 @@ impl From<&Configuration> for proto::Configuration {
             pushed_at: configuration.pushed_at.0,
             author: configuration.author.clone(),
             comment: configuration.comment.clone(),
+            origin: configuration.origin.clone(),
             files: configuration.files.iter().map(file).collect(),
         }
     }
@@ -201,6 +202,7 @@ impl From<proto::Configuration> for Configuration {
             pushed_at: Timestamp(row.pushed_at),
             author: row.author,
             comment: row.comment,
+            origin: row.origin,
             files: row.files.into_iter().map(|file| (file.name, file.text)).collect(),
         }
     }
@@ -215,6 +217,7 @@ impl Configuration {
             pushed_at: self.pushed_at,
             author: self.author.clone(),
             comment: self.comment.clone(),
+            origin: self.origin.clone(),
         }
     }
 }

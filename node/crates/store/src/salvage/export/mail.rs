@@ -1,14 +1,14 @@
 //! Exports the messages of one partition, each with its unfinished recipients, body and annotation.
 
 use std::collections::HashMap;
-use std::io::{self, Write};
+use std::io;
 
 use bytes::Bytes;
 use convoy_base::id::Locator;
 use convoy_message::priority;
 use convoy_proto::accounting;
-use convoy_proto::backup::{ExportedMail, MailSection, MailSummary};
-use convoy_proto::sections::{MAX_MAIL_BYTES, Writer};
+use convoy_proto::backup::{ExportedMail, MailSummary};
+use convoy_proto::sections::MAX_MAIL_BYTES;
 use convoy_proto::storage as proto;
 use convoy_proto::storage::command::Kind;
 use convoy_state::lane::Lane;
@@ -89,9 +89,7 @@ pub(super) fn write_all(
                 Ok(mail) => {
                     export.summary.messages += 1;
                     export.summary.recipients += mail.held.len() as u64;
-                    let mail = Some(ExportedMail { replica: number, ..mail });
-                    let section = MailSection { mail, summary: None }.encode_to_vec();
-                    export.file.section(&section).map_err(not_written)?;
+                    (export.sink)(ExportedMail { replica: number, ..mail }).map_err(not_written)?;
                 }
                 Err(error) => {
                     export.summary.unreadable += 1;
@@ -215,12 +213,12 @@ impl Reader<'_> {
 
 /// An export in progress.
 pub(super) struct Export<'a> {
-    pub(super) file: Writer<&'a mut dyn Write>,
+    pub(super) sink: &'a mut dyn FnMut(ExportedMail) -> io::Result<()>,
     pub(super) summary: MailSummary,
     /// Gets one line for everything that cannot be read.
     pub(super) warn: &'a mut dyn FnMut(String),
 }
 
-pub(super) fn not_written(source: io::Error) -> MachineError {
+fn not_written(source: io::Error) -> MachineError {
     MachineError::Io { context: "writing the export".to_owned(), source }
 }
