@@ -144,7 +144,8 @@ pub fn caveats(reply: &SwitchReply) -> Vec<String> {
     let unconfirmed = reply.unconfirmed.iter().map(|gone| {
         format!("n{} has not confirmed the pause and may still send: {}.", gone.node, gone.reason)
     });
-    shared.chain(unconfirmed).map(|text| plain(&text)).collect()
+    let idle = reply.matches_nothing.then(|| "No queued mail matches this name.".to_owned());
+    shared.chain(unconfirmed).chain(idle).map(|text| plain(&text)).collect()
 }
 
 /// Warns that the figures include other domains, if `pattern` names one domain and one of the

@@ -61,6 +61,14 @@ impl PauseType {
     }
 }
 
+impl PauseNote {
+    /// Whether the name of a tenant's job is no pattern.
+    #[must_use]
+    pub fn names_one_job(&self) -> bool {
+        self.is_exact || self.author == crate::format::BREAKER_AUTHOR
+    }
+}
+
 /// Whether `pause` pauses or revokes an SMTP user.
 #[must_use]
 pub fn stops_user(pause: &Pause) -> bool {

@@ -55,13 +55,14 @@ async function aRevokedKeyEndsItsSession() {
   await request("mtactl", "apikey", "revoke", "leaver");
   await page.getByText("Your session has ended").waitFor();
   await page.reload();
-  await shows(page, "h1", "Log in");
+  await shows(page, "main", "Log in", "Your session has ended");
 }
 
 async function aMonitorCanOnlyRead() {
   const page = await logIn("max", url("queue?name=slow.test%2Fv1"));
   await shows(page, "main", "1 recipient waits", "this needs the role operator");
-  assert.equal(await page.locator("main button").count(), 0);
+  assert.equal(await page.locator("main button:enabled").count(), 0);
+  await shows(page, "main", "Pause needs the role operator");
   await screenshot(page, "monitor");
   for (const path of ["messages?job=spring", "suppression", "actions", "delete?name=*/*"]) {
     assert.equal((await page.goto(url(path)))?.status(), 403, path);
@@ -78,7 +79,7 @@ async function aMonitorCanOnlyRead() {
 async function push(change) {
   const file = `${setup.configFile}.changed`;
   fs.writeFileSync(file, change(fs.readFileSync(setup.configFile, "utf8")));
-  await request("mtactl", "config", "push", file);
+  await request("mtactl", "config", "push", file, "--force");
 }
 
 /** @param {string} level */

@@ -42,7 +42,7 @@ const PAGES = {
   addresses: ["addresses", "no floating-address", "No move is recorded"],
   tls: ["tls", "100.0%", "good.test", "TLSv1.3"],
   certificates: ["certificates", "mta.example", "n1", "n2", "n3"],
-  configuration: ["configuration", "Version 2", "+http-access 127.0.0.2 monitor", `+# ${hostile}`],
+  configuration: ["configuration", "Version 2", "+http-access 127.0.0.2 monitor", hostile],
   oldest: ["configuration?version=1", "<virtual-mta v1>"],
   actions: ["actions", "tenant create", "alert(2)"],
   reflected: [`suppression?address=${encodeURIComponent(hostile)}`],

@@ -130,8 +130,9 @@ async fn serve(cluster: &mut Cluster, request: &str) -> Result<String> {
     let words: Vec<String> = serde_json::from_str(request)?;
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["mtactl", ref arguments @ ..] => cluster.mtactl(2, arguments).await,
-        ["submit", to] => {
-            submit(cluster, 0, &[to.to_owned()], "x-job: late").await.map(|()| to.into())
+        ["submit", to, ref job @ ..] => {
+            let job = format!("x-job: {}", job.first().unwrap_or(&"late"));
+            submit(cluster, 0, &[to.to_owned()], &job).await.map(|()| to.into())
         }
         ["kill", number] => cluster.kill(number.parse()?).await.map(|_| number.into()),
         ["log"] => Ok(cluster.log(0)),

@@ -100,6 +100,19 @@ async fn a_finding_and_its_end_are_sent_once_beside_a_target_that_hangs() -> Res
 }
 
 #[tokio::test]
+async fn a_silence_stops_notifications_until_it_runs_out() -> Result<()> {
+    let chat = Endpoint::start(200).await?;
+    let site = Site::start(&format!("notify slack {} 1s", chat.url())).await?;
+    let end = tokio::time::Instant::now() + std::time::Duration::from_secs(15);
+    site.mtactl("notify silence MailStranded --for 15s").await?;
+    site.strand_mail().await?;
+    eventually("the notification", async || posted(&chat).contains("MailStranded").then_some(()))
+        .await?;
+    ensure!(tokio::time::Instant::now() >= end, "it was sent during the silence");
+    Ok(())
+}
+
+#[tokio::test]
 async fn mail_from_an_address_that_no_node_has_is_stranded() -> Result<()> {
     let site =
         Site::start("<virtual-mta lost>\n smtp-source-host 192.0.2.99\n</virtual-mta>").await?;

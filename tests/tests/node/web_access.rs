@@ -47,6 +47,34 @@ async fn a_long_poll_ends_with_its_key() -> Result<()> {
     node.stop().await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_over_https_ends_when_only_refreshes_have_used_it() -> Result<()> {
+    let (directory, ca) = (TempDir::new()?, convoy_tests::certificates::TestCa::new("test")?);
+    let [pem, jar] = ["pem", "jar"].map(|it| directory.path().join(it).display().to_string());
+    ca.issue(&["mta.example"])?.write(pem.as_ref())?;
+    let lines = format!("smtp-server-tls-certificate {pem}\nhttp-session-idle-time 3s\n");
+    let (node, port) = start(&directory, &lines).await?;
+    let key = node.json(&["apikey", "create", "olga", "--scope", "operator"]).await?;
+    let browse = async |path: &str, more: &[&str]| {
+        let url = format!("https://127.0.0.1:{port}/console/{path}");
+        run("curl", &[&["--noproxy", "*", "-skL", "-b", &jar, "-c", &jar, &url], more].concat())
+            .await
+    };
+    let form = browse("login", &[]).await?;
+    let csrf = form.split("name=\"csrf\" value=\"").nth(1).and_then(|it| it.split('"').next());
+    let (csrf, token) = (csrf.context("no form")?, key["token"].as_str().context("no token")?);
+    let form = format!("csrf={csrf}&token={token}&next=/console/tls");
+    ensure!(browse("login", &["-d", &form]).await?.contains("API key olga"));
+    ensure!(std::fs::read_to_string(&jar)?.contains("/console\tTRUE"), "the cookie is not secure");
+    let has_ended = async || {
+        let page = browse("tls?refresh=yes", &[]).await.ok()?;
+        page.contains("Continue without a login").then_some(())
+    };
+    eventually("the end of the session", has_ended).await?;
+    ensure!(browse("tls", &[]).await?.contains("web client 127.0.0.1"));
+    node.stop().await
+}
+
 /// Starts an HAProxy that checks passwords, connects from 127.0.0.7, and names the user and groups.
 async fn authenticating_proxy(directory: &TempDir, node_port: u16) -> Result<(Haproxy, u16)> {
     let front = SocketAddr::from(([127, 0, 0, 1], free_port()?));

@@ -41,7 +41,8 @@ pub(crate) async fn pause(connection: &Connection, output: &Output, what: Pause)
         None => send_pause(&mut client, target, name, options).await?,
         Some(tenant) => {
             let (reason, duration_ms) = reason_and_duration(options);
-            let request = PauseJobRequest { tenant, id: name, reason, duration_ms };
+            let request =
+                PauseJobRequest { tenant, id: name, reason, duration_ms, ..Default::default() };
             JobsClient::new(connection.clone()).pause(request).await?.into_inner()
         }
     };

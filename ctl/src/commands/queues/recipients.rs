@@ -45,6 +45,7 @@ pub(crate) fn conditions(filter: Filter, unknown: bool) -> Conditions {
         submitted: false,
         exact_job_id: String::new(),
         transmission_id: String::new(),
+        ..Default::default()
     }
 }
 

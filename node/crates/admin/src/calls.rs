@@ -48,7 +48,7 @@ services! {
     Admin("convoy.admin.v1.Admin") in admin:
         admin::admin_server::Admin for crate::Service
     where {
-        use convoy_proto::objects::PauseTarget;
+        use convoy_proto::objects::{Pause, PauseTarget};
         use convoy_proto::shaping::{ChangeReply, FixRequest, ResetRequest, ShowReply, ShowRequest};
         use crate::cluster::{audit, bootstrap, ca, members, upgrade};
         use crate::config::{edit, push, versions};
@@ -128,7 +128,7 @@ services! {
         // Filters and suppression changes reveal addresses.
         Operator: actions(ActionsRequest) -> ActionsReply = actions::find(ports, request);
         Operator: pause(PauseRequest) -> SwitchReply, "pause"
-            = pause::pause(ports, request, None, author);
+            = pause::pause(ports, request, (None, false), author);
         Operator: pause_queue(QueueRequest) -> SwitchReply, "pause queue"
             = pause_without_note(ports, PauseTarget::Queue, request.pattern, author);
         Operator: resume_queue(QueueRequest) -> SwitchReply, "resume queue"
@@ -136,6 +136,7 @@ services! {
         Operator: pause_job(JobRequest) -> SwitchReply => service::pause_job(ports, request);
         Operator: resume_job(JobRequest) -> SwitchReply, "resume job"
             = pause::resume_job(ports, &request);
+        Operator: end_pause(Pause) -> SwitchReply, "resume" = pause::end::named(ports, request);
         Operator: pause_tenant(TenantRequest) -> SwitchReply, "pause tenant"
             = pause_without_note(ports, PauseTarget::Tenant, request.name, author);
         Operator: resume_tenant(TenantRequest) -> SwitchReply, "resume tenant"

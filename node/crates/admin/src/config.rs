@@ -2,7 +2,7 @@
 
 pub(crate) mod basis;
 mod bundles;
-mod diff;
+pub(crate) mod diff;
 pub(crate) mod edit;
 pub(crate) mod effects;
 pub mod floating;

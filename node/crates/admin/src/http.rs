@@ -1,28 +1,27 @@
-//! A minimal HTTP/1.1 server for `health-listener` and the web monitor, with limits on connections,
-//! time and size. A request body is read only for POST, and only if the site accepts one.
+//! The HTTP/1.1 server of the health, ACME and management ports, with limits on connections,
+//! time and size. It passes each request to the site's axum router.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
+use axum::body::Body;
 use bytes::Bytes;
 use convoy_base::clock::monotonic;
 use convoy_base::descriptors::{self, Consumer};
 use convoy_base::fair_share::{GRACE, Party, Slot, Slots, network_of};
 use convoy_config::model::http_proxy::HttpProxy;
 use convoy_smtp::proxy::{self, Header, ParseProgress};
-use futures_util::future::BoxFuture;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::{Body as _, Incoming};
+use http_body_util::Full;
+use hyper::body::Incoming;
 use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue};
-use hyper::http::Extensions;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::{ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
@@ -31,6 +30,7 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
+use tower::ServiceExt as _;
 use tracing::warn;
 
 /// Maximum number of concurrent connections from known clients, and again from unknown ones.
@@ -43,7 +43,7 @@ const PROXY_TIMEOUT: Duration = Duration::from_secs(5);
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum lifetime of a connection, even a busy one, so that its slot is freed for other clients.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// The age from which a connection is closed after a [`Mount`]'s response. A client that reuses
+/// The age from which a connection is closed after a response. A client that reuses
 /// connections therefore has over 30 seconds of [`CONNECTION_TIMEOUT`] left for each request.
 const REUSE_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum size of a request's head.
@@ -58,28 +58,13 @@ pub(crate) const PLAIN: &str = "text/plain; charset=utf-8";
 /// An HTTP response with its complete body.
 pub(crate) type HttpResponse = Response<Full<Bytes>>;
 
-/// An HTTP request and the client that made it.
-pub(crate) struct HttpRequest {
+/// The extension of every request.
+#[derive(Clone, Copy)]
+pub(crate) struct Arrival {
+    /// The address of the socket, which no proxy can report.
+    pub(crate) socket: IpAddr,
     pub(crate) client: IpAddr,
     pub(crate) encrypted: bool,
-    pub(crate) method: Method,
-    pub(crate) uri: Uri,
-    pub(crate) headers: HeaderMap,
-    /// What [`Site::screen`] has found.
-    pub(crate) extensions: Extensions,
-    /// The POST body, if the site accepts one. `None` if it was too large or incomplete.
-    pub(crate) content: Option<Bytes>,
-}
-
-/// The handler of a part of a site that reads request bodies itself.
-pub(crate) trait Mount: Send + Sync {
-    /// Handles one request.
-    fn answer(
-        &self,
-        request: Request<Incoming>,
-        client: IpAddr,
-        encrypted: bool,
-    ) -> BoxFuture<'_, HttpResponse>;
 }
 
 /// The request handler of a listener.
@@ -88,8 +73,6 @@ pub(crate) trait Site: Send + Sync + 'static {
     const NAME: &'static str;
     /// The file descriptor budget that its connections are charged to.
     const CONSUMER: Consumer = Consumer::Web;
-    /// Maximum size of a POST body. With 0, bodies are not read.
-    const CONTENT_MAX: usize = 0;
     /// Maximum number of concurrent connections from one IPv4 address or IPv6 /64 network. Further
     /// ones are closed.
     const MAX_PER_CLIENT: usize = usize::MAX;
@@ -112,17 +95,6 @@ pub(crate) trait Site: Send + Sync + 'static {
         None
     }
 
-    /// Sees every request first, with the address of its socket, which no proxy can report. Adds
-    /// what it finds to the request's extensions, or returns a refusal.
-    fn screen(
-        &self,
-        _request: &mut Request<Incoming>,
-        _socket: IpAddr,
-        _encrypted: bool,
-    ) -> Option<HttpResponse> {
-        None
-    }
-
     /// The TLS configuration for clients that begin with a handshake, if the site offers TLS.
     fn tls(&self) -> Option<Arc<ServerConfig>> {
         None
@@ -131,13 +103,8 @@ pub(crate) trait Site: Send + Sync + 'static {
     /// Called with the result of a client's TLS handshake.
     fn on_handshake(&self, _client: IpAddr, _ended: Result<&ServerConnection, &io::Error>) {}
 
-    /// The handler that takes the requests for `path` instead of [`Site::answer`], if any.
-    fn mount(&self, _path: &str) -> Option<&dyn Mount> {
-        None
-    }
-
-    /// Handles one request.
-    fn answer(&self, asked: HttpRequest) -> impl Future<Output = HttpResponse> + Send;
+    /// The handlers of its paths.
+    fn routes(self: Arc<Self>) -> Router;
 }
 
 /// A running HTTP listener. It stops when dropped.
@@ -211,7 +178,7 @@ async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
         unknown: Slots::new(MAX_CONNECTIONS),
         patient: Semaphore::new(MAX_PATIENT_CLIENTS),
     });
-    let mut clients = ClientCounts::default();
+    let (mut clients, router) = (ClientCounts::default(), Arc::clone(&site).routes());
     // Dropping the set aborts all connections when this task ends.
     let mut connections = JoinSet::new();
     loop {
@@ -231,7 +198,7 @@ async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
             false => descriptors::try_lease(S::CONSUMER),
         };
         let Some(descriptor) = descriptor else { continue };
-        let (site, admission) = (Arc::clone(&site), Arc::clone(&admission));
+        let (site, admission) = ((Arc::clone(&site), router.clone()), Arc::clone(&admission));
         connections.spawn(async move {
             admit(stream, peer, site, &admission).await;
             drop((descriptor, counted));
@@ -240,7 +207,12 @@ async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
 }
 
 /// Finds the client of a connection, and serves it for as long as it has a slot.
-async fn admit<S: Site>(mut stream: TcpStream, peer: IpAddr, site: Arc<S>, admission: &Admission) {
+async fn admit<S: Site>(
+    mut stream: TcpStream,
+    peer: IpAddr,
+    (site, router): (Arc<S>, Router),
+    admission: &Admission,
+) {
     let proxy = site.proxy();
     let client = if proxy.has_protocol && proxy.trusted.hold(peer) {
         match timeout(PROXY_TIMEOUT, read_proxy_header(&mut stream)).await {
@@ -253,7 +225,7 @@ async fn admit<S: Site>(mut stream: TcpStream, peer: IpAddr, site: Arc<S>, admis
     };
     let Some(slot) = admission.slot(client, site.is_known_client(client)).await else { return };
     let slot = Arc::new(slot);
-    let serving = Box::pin(serve(stream, client, site, Arc::clone(&slot)));
+    let serving = Box::pin(serve(stream, client, (site, router), Arc::clone(&slot)));
     tokio::select! {
         biased;
         // Errors and timeouts caused by a slow or non-HTTP client are not worth logging.
@@ -280,10 +252,15 @@ async fn read_proxy_header(stream: &mut TcpStream) -> Option<Header> {
 }
 
 /// Serves one connection, with TLS if the client starts a handshake and the site has a certificate.
-async fn serve<S: Site>(stream: TcpStream, client: IpAddr, site: Arc<S>, slot: Arc<Slot>) {
+async fn serve<S: Site>(
+    stream: TcpStream,
+    client: IpAddr,
+    site: (Arc<S>, Router),
+    slot: Arc<Slot>,
+) {
     let Ok(socket) = stream.peer_addr() else { return };
     let socket = socket.ip().to_canonical();
-    let Some(config) = site.tls() else {
+    let Some(config) = site.0.tls() else {
         return serve_http(stream, (socket, client, false), site, slot).await;
     };
     let mut first = [0];
@@ -293,7 +270,7 @@ async fn serve<S: Site>(stream: TcpStream, client: IpAddr, site: Arc<S>, slot: A
     }
     let handshake = TlsAcceptor::from(config).accept(stream);
     let ended = timeout(HEAD_TIMEOUT, handshake).await.unwrap_or_else(|late| Err(late.into()));
-    site.on_handshake(client, ended.as_ref().map(|stream| stream.get_ref().1));
+    site.0.on_handshake(client, ended.as_ref().map(|stream| stream.get_ref().1));
     if let Ok(stream) = ended {
         serve_http(stream, (socket, client, true), site, slot).await;
     }
@@ -302,7 +279,7 @@ async fn serve<S: Site>(stream: TcpStream, client: IpAddr, site: Arc<S>, slot: A
 async fn serve_http<S, T>(
     stream: T,
     (socket, peer, is_tls): (IpAddr, IpAddr, bool),
-    site: Arc<S>,
+    (site, router): (Arc<S>, Router),
     slot: Arc<Slot>,
 ) where
     S: Site,
@@ -310,7 +287,7 @@ async fn serve_http<S, T>(
 {
     let (opened, watched) = (monotonic(), Arc::clone(&slot));
     let service = service_fn(move |mut request: Request<Incoming>| {
-        let (site, slot) = (Arc::clone(&site), Arc::clone(&slot));
+        let (router, slot) = (router.clone(), Arc::clone(&slot));
         let headers = request.headers();
         let values =
             |name: &'static str| headers.get_all(name).into_iter().map(HeaderValue::as_bytes);
@@ -319,31 +296,15 @@ async fn serve_http<S, T>(
             None => (peer, is_tls),
         };
         slot.assign(site.party(headers).unwrap_or_else(|| Party::address(client)));
+        request.extensions_mut().insert(Arrival { socket, client, encrypted });
         async move {
             let _busy = slot.busy();
-            if let Some(refusal) = site.screen(&mut request, socket, encrypted) {
-                return Ok(refusal);
-            }
-            if let Some(mount) = site.mount(request.uri().path()) {
-                let mut response = mount.answer(request, client, encrypted).await;
+            router.oneshot(request.map(Body::new)).await.map(|mut response| {
                 if monotonic().duration_since(opened) >= REUSE_LIMIT {
                     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
-                return Ok(response);
-            }
-            let (head, body) = request.into_parts();
-            let (method, uri, headers) = (head.method, head.uri, head.headers);
-            let content = match method == Method::POST && S::CONTENT_MAX > 0 {
-                true if body.size_hint().lower() > S::CONTENT_MAX as u64 => {
-                    return Ok(too_large(S::CONTENT_MAX));
-                }
-                true => read(body, S::CONTENT_MAX).await,
-                false => Some(Bytes::new()),
-            };
-            let extensions = head.extensions;
-            let asked =
-                HttpRequest { client, encrypted, method, uri, headers, extensions, content };
-            Ok::<_, Infallible>(site.answer(asked).await)
+                response
+            })
         }
     });
     let connection = http1::Builder::new()
@@ -359,19 +320,6 @@ async fn serve_http<S, T>(
     }
     connection.as_mut().graceful_shutdown();
     let _ended = connection.await;
-}
-
-async fn read(body: Incoming, max_bytes: usize) -> Option<Bytes> {
-    let read = Limited::new(body, max_bytes).collect().await.ok()?;
-    Some(read.to_bytes())
-}
-
-/// The response to a request that announces too large a body, of which nothing is read.
-fn too_large(max_bytes: usize) -> HttpResponse {
-    let text = format!("the request body may have at most {max_bytes} bytes\n");
-    let mut response = reply(StatusCode::PAYLOAD_TOO_LARGE, PLAIN, text);
-    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    response
 }
 
 /// Builds a response that must not be cached.
@@ -392,19 +340,9 @@ mod tests {
 
     fn spawn(stream: tokio::io::DuplexStream, site: impl Site) {
         let slot = Arc::new(Slots::new(0).exempt(Party::Operator));
-        let local = IpAddr::from([127, 0, 0, 1]);
-        tokio::spawn(serve_http(stream, (local, local, false), Arc::new(site), slot));
-    }
-
-    struct Form;
-
-    impl Site for Form {
-        const NAME: &'static str = "form";
-        const CONTENT_MAX: usize = 4;
-
-        async fn answer(&self, _: HttpRequest) -> HttpResponse {
-            reply(StatusCode::OK, PLAIN, String::new())
-        }
+        let (local, site) = (IpAddr::from([127, 0, 0, 1]), Arc::new(site));
+        let site = (Arc::clone(&site), site.routes());
+        tokio::spawn(serve_http(stream, (local, local, false), site, slot));
     }
 
     struct OneRequest;
@@ -413,8 +351,8 @@ mod tests {
         const NAME: &'static str = "one request";
         const KEEP_ALIVE: bool = false;
 
-        async fn answer(&self, _: HttpRequest) -> HttpResponse {
-            reply(StatusCode::OK, PLAIN, String::new())
+        fn routes(self: Arc<Self>) -> Router {
+            Router::new().fallback(async || ())
         }
     }
 
@@ -437,18 +375,5 @@ mod tests {
         assert!(admit("2001:db8:0:1::1").is_some() && admit("192.0.2.1").is_some());
         drop(held);
         assert!(admit("2001:db8::3").is_some());
-    }
-
-    #[tokio::test]
-    async fn an_announced_length_over_the_limit_is_refused_before_the_body_arrives() {
-        for (rest, status) in [("4\r\n\r\nabcd", "HTTP/1.1 200"), ("5\r\n\r\n", "HTTP/1.1 413")] {
-            let (mut client, server) = tokio::io::duplex(4096);
-            spawn(server, Form);
-            let request = format!("POST / HTTP/1.1\r\nContent-Length: {rest}");
-            client.write_all(request.as_bytes()).await.unwrap();
-            let mut start = [0; 12];
-            timeout(HEAD_TIMEOUT, client.read_exact(&mut start)).await.unwrap().unwrap();
-            assert_eq!(start, status.as_bytes());
-        }
     }
 }

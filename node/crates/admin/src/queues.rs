@@ -7,6 +7,7 @@ pub(crate) mod deferrals;
 pub(crate) mod delete;
 pub(crate) mod diversions;
 mod filter;
+mod job_sums;
 pub(crate) mod jobs;
 pub(crate) mod limits;
 pub(crate) mod listed;

@@ -10,6 +10,7 @@ use tonic::{Request, Status};
 
 use crate::accounting;
 use crate::actions::{Action, Arguments as _, access_log};
+use crate::config::diff::Shown;
 use crate::config::versions;
 use crate::node::control;
 use crate::ports::Ports;
@@ -40,7 +41,7 @@ pub(crate) async fn pause_without_note(
     author: String,
 ) -> Result<proto::SwitchReply, Status> {
     let request = proto::PauseRequest { target: target.into(), name, ..Default::default() };
-    Box::pin(pause::pause(ports, request, None, author)).await
+    Box::pin(pause::pause(ports, request, (None, false), author)).await
 }
 
 /// Accepts a filter as older clients and other nodes send it.
@@ -119,26 +120,30 @@ pub(crate) async fn config_check(
     reply(control::config_check(ports, Scope::of(&request), request.into_inner())).await
 }
 
+fn shown<T>(request: &Request<T>, secrets: bool) -> Result<Shown, Status> {
+    match caller::may_see_secrets(request) {
+        allowed if secrets => allowed.map(|()| Shown::Whole),
+        Ok(()) => Ok(Shown::Masked),
+        Err(_) => Ok(Shown::Bare),
+    }
+}
+
 pub(crate) async fn config_show(
     ports: &Arc<Ports>,
     request: Request<proto::ConfigShowRequest>,
 ) -> Reply<proto::ConfigShowReply> {
-    if request.get_ref().secrets {
-        caller::may_see_secrets(&request)?;
-    }
+    let shown = shown(&request, request.get_ref().secrets)?;
     let action = Action::begin(ports, "config show", &request).await;
-    action.run(versions::show(ports, request.into_inner())).await
+    action.run(versions::show(ports, request.into_inner(), shown)).await
 }
 
 pub(crate) async fn config_diff(
     ports: &Arc<Ports>,
     request: Request<proto::ConfigDiffRequest>,
 ) -> Reply<proto::ConfigDiffReply> {
-    if request.get_ref().secrets {
-        caller::may_see_secrets(&request)?;
-    }
+    let shown = shown(&request, request.get_ref().secrets)?;
     let action = Action::begin(ports, "config diff", &request).await;
-    action.run(versions::diff(ports, request.into_inner())).await
+    action.run(versions::diff(ports, request.into_inner(), shown)).await
 }
 
 pub(crate) async fn history(

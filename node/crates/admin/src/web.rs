@@ -1,5 +1,5 @@
-//! The web monitor on `http-mgmt-port`: status pages for browsers, and an API for clients of
-//! PowerMTA's monitor.
+//! The router of `http-mgmt-port`. It has the routes of the REST API and the console, and answers
+//! all other paths as the web monitor: status pages, and an API for clients of PowerMTA's monitor.
 //!
 //! [`WebAccess`] decides which clients may read and which may give commands. It is checked on every
 //! request, so a reload takes effect at once. Only `listqueue` and `confirmDelete` scan the store.
@@ -9,19 +9,15 @@
 mod api;
 mod command;
 mod commands_post;
-mod console;
-mod data;
+pub mod data;
 mod form;
 mod handler;
-mod html;
 mod key_check;
-mod pages;
 mod port;
 mod proxy_user;
-mod request;
+pub mod request;
 mod request_headers;
 mod responses;
-mod rest_api;
 mod show;
 mod token_clients;
 
@@ -29,6 +25,9 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use axum::Router;
+use axum::extract::State;
+use axum::middleware::from_fn_with_state;
 use convoy_base::clock::Timestamp;
 use convoy_base::fair_share::Party;
 use convoy_config::Config;
@@ -41,22 +40,20 @@ use rustls::{ServerConfig, ServerConnection};
 use tokio::net::TcpListener;
 use tracing::info;
 
-pub use self::console::{ConsoleConnection, ConsolePort, IdleTime};
-use self::data::PageData;
+use self::data::{Frame, PageData};
 pub use self::handler::Pages;
-use self::pages::Frame;
-pub use self::port::WebPort;
+pub use self::port::{Templates, WebPort};
 use self::request::{PageRequest, ResponseFormat, Route, Topic};
-use self::request_headers::{FOREIGN_HOST, api_key, author};
+pub use self::request_headers::ProxyUser;
+use self::request_headers::{FOREIGN_HOST, HttpRequest, api_key, author};
 use self::responses::{
     add_security_headers, media_type, on_blocking_pool, redirect, redirect_to_https, status_code,
 };
-pub use self::rest_api::{API_PREFIX, RestPort};
 use self::show::Replies;
 use self::token_clients::LOGGED_MAX;
-pub use self::token_clients::{Client, ProxyUser, Refused};
+pub use self::token_clients::{API_PREFIX, Client, ConsoleConnection, Refused};
 use crate::actions::access_log;
-use crate::http::{HttpRequest, HttpResponse, Listener, Mount, PLAIN, Site, reply};
+use crate::http::{HttpResponse, Listener, PLAIN, Site, reply};
 use crate::ports::Ports;
 use crate::rpc::redaction::Redact as _;
 
@@ -91,7 +88,6 @@ impl Web {
 
 impl Site for Pages {
     const NAME: &'static str = "web monitor";
-    const CONTENT_MAX: usize = 4096;
 
     fn is_known_client(&self, client: IpAddr) -> bool {
         let config = self.port.config();
@@ -110,15 +106,6 @@ impl Site for Pages {
         Some(Party::of(Some(&key.value.tenant)))
     }
 
-    fn screen(
-        &self,
-        request: &mut hyper::Request<hyper::body::Incoming>,
-        socket: IpAddr,
-        encrypted: bool,
-    ) -> Option<HttpResponse> {
-        self.add_proxy_user(request, socket, encrypted)
-    }
-
     fn tls(&self) -> Option<Arc<ServerConfig>> {
         self.port.tls()
     }
@@ -127,14 +114,18 @@ impl Site for Pages {
         self.port.shook_hands(client, ended);
     }
 
-    fn mount(&self, path: &str) -> Option<&dyn Mount> {
-        if console::is_console_path(path) {
-            return Some(self.console.as_ref()?);
-        }
-        let api = self.api.as_ref()?;
-        if rest_api::is_api_path(path) { Some(api) } else { None }
+    fn routes(self: Arc<Self>) -> Router {
+        let clients = from_fn_with_state(Arc::clone(&self.token_clients), token_clients::serve);
+        let monitor = async |pages: State<Arc<Self>>, asked| Box::pin(pages.answer(asked)).await;
+        Router::new()
+            .fallback(monitor)
+            .with_state(Arc::clone(&self))
+            .merge(self.routes.clone().route_layer(clients))
+            .layer(from_fn_with_state(self, proxy_user::identify))
     }
+}
 
+impl Pages {
     async fn answer(&self, mut asked: HttpRequest) -> HttpResponse {
         let config = self.port.config();
         let web = &config.server.web;
@@ -155,9 +146,7 @@ impl Site for Pages {
         add_security_headers(&mut answer, web, asked.encrypted);
         answer
     }
-}
 
-impl Pages {
     /// Logs a request or response body.
     fn log(&self, client: IpAddr, direction: &str, data: &[u8]) {
         for line in logged(data, &self.token).lines() {
@@ -211,10 +200,10 @@ impl Pages {
                 let permits =
                     if ask.topic.scans() { &self.scan_permits } else { &self.render_permits };
                 let (ports, config) = (Arc::clone(&self.ports), Arc::clone(config));
-                let encrypted = asked.encrypted;
+                let (encrypted, page) = (asked.encrypted, self.templates.page);
                 let work = async move {
                     let web = &config.server.web;
-                    render(&ports, &ask, encrypted, web, token.as_deref(), replies).await
+                    render(&ports, (&ask, page), encrypted, web, token.as_deref(), replies).await
                 };
                 on_blocking_pool(permits, Box::pin(work)).await
             }
@@ -227,7 +216,7 @@ impl Pages {
 
 async fn render(
     ports: &Arc<Ports>,
-    ask: &PageRequest,
+    (ask, page): (&PageRequest, fn(&PageData, &Frame<'_>) -> HttpResponse),
     encrypted: bool,
     web: &WebMonitor,
     token: Option<&str>,
@@ -267,7 +256,7 @@ async fn render(
         nodes: ports.cluster.cluster().members.len(),
         token,
     };
-    reply(StatusCode::OK, kind, pages::page(&found, &frame))
+    page(&found, &frame)
 }
 
 fn shown(uri: &Uri) -> String {

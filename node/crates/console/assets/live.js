@@ -59,6 +59,59 @@
     if (same instanceof HTMLElement) same.focus({ preventScroll: true });
   };
 
+  /** @param {HTMLTableRowElement} row */
+  const keyOf = (row) => row.dataset.key ?? row.querySelector("th a, th")?.textContent?.trim();
+
+  /**
+   * Refreshes only the rows of an element, in their old order. A row that has gone stays without
+   * its actions, and new ones come last. The rows in use keep their controls.
+   * @param {Element} old
+   * @param {Element} fresh
+   * @param {Element[]} used
+   */
+  const mergeRows = (old, fresh, used) => {
+    const tables = [...fresh.querySelectorAll("tbody")];
+    for (const [index, body] of [...old.querySelectorAll("tbody")].entries()) {
+      const rows = new Map([...(tables[index]?.rows ?? [])].map((row) => [keyOf(row), row]));
+      for (const row of [...body.rows]) {
+        const next = rows.get(keyOf(row));
+        rows.delete(keyOf(row));
+        if (!used.includes(row)) {
+          if (next) row.replaceWith(next);
+          else row.inert = true;
+          continue;
+        }
+        const figures = [...(next?.querySelectorAll("td.n") ?? [])];
+        for (const [at, cell] of [...row.querySelectorAll("td.n")].entries()) {
+          if (figures[at] && !cell.querySelector("a")) cell.replaceWith(figures[at]);
+        }
+      }
+      body.append(...rows.values());
+    }
+  };
+
+  /** The rows and list items with links or buttons that are under the pointer or have the focus. */
+  const rowsInUse = () =>
+    [...document.querySelectorAll("main :is(tbody tr, li):is(:hover, :focus-within)")].filter(
+      (row) => row.querySelector("a, button") && !row.closest("#cluster"),
+    );
+
+  /**
+   * Makes a change, and moves the page so that a row keeps its place in the window.
+   * @param {Element | undefined} row
+   * @param {() => void} change
+   */
+  const keepingPlace = (row, change) => {
+    const main = document.querySelector("main");
+    const top = row?.getBoundingClientRect().top ?? 0;
+    change();
+    main?.style.removeProperty("translate");
+    if (!row?.isConnected) return;
+    scrollBy(0, row.getBoundingClientRect().top - top);
+    // The page cannot scroll beyond its ends.
+    main?.style.setProperty("translate", `0 ${top - row.getBoundingClientRect().top}px`);
+  };
+
   /**
    * Whether the visitor has selected text in an element, which a refresh would deselect. The
    * cluster's health is refreshed regardless.
@@ -102,10 +155,15 @@
     } else {
       failures.delete(url);
       lastAnswer = new Date();
-      for (const old of document.querySelectorAll(selector)) {
-        const element = fresh.getElementById(old.id);
-        if (element && !isBeingCopied(old)) replace(old, element);
-      }
+      const used = rowsInUse();
+      keepingPlace(used.find((row) => row.matches(":hover")) ?? used[0], () => {
+        for (const old of document.querySelectorAll(selector)) {
+          const element = fresh.getElementById(old.id);
+          if (!element || isBeingCopied(old)) continue;
+          if (used.some((row) => old.contains(row))) mergeRows(old, element, used);
+          else replace(old, element);
+        }
+      });
       document.dispatchEvent(new Event("convoy:refresh"));
     }
     showFailure([...failures.values()][0]);

@@ -16,6 +16,7 @@ use data_encoding::HEXLOWER;
 use hyper::HeaderMap;
 use hyper::header::COOKIE;
 
+use crate::links::Login;
 use crate::sessions::{Idle, Sessions};
 
 /// The secret that the forms of one session, or of one address, carry.
@@ -56,15 +57,18 @@ impl Access {
         Self { directory, sessions: Sessions::default(), csrf_key }
     }
 
-    /// The visitor of a request. A session takes precedence over the address.
+    /// The visitor of a request. A session takes precedence over the address, even if it has ended.
     pub(crate) fn identify(
         &self,
         headers: &HeaderMap,
         connection: &ConsoleConnection,
         idle: Idle,
-    ) -> Option<Visitor> {
+    ) -> Result<Visitor, Login> {
         let id = session_id(headers, connection).filter(|_| connection.client.may_send_tokens());
-        id.and_then(|id| self.by_session(id, idle)).or_else(|| self.by_address(connection))
+        match id.filter(|id| !id.is_empty()) {
+            Some(id) => self.by_session(id, idle).ok_or(Login::SessionEnded),
+            None => self.by_address(connection).ok_or(Login::Wanted),
+        }
     }
 
     /// The visitor that a proxy has authenticated.
@@ -90,7 +94,7 @@ impl Access {
         })
     }
 
-    fn by_address(&self, connection: &ConsoleConnection) -> Option<Visitor> {
+    pub(crate) fn by_address(&self, connection: &ConsoleConnection) -> Option<Visitor> {
         let role = connection.client.role.filter(|_| connection.is_rebinding_safe)?;
         let address = connection.client.address;
         let holder = format!("address {address}");

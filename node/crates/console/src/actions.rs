@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_admin::calls::{
-    Admin, Controllers, Credentials, Jobs, Notifications, Senders, Suppressions, Tenants,
+    Admin, Controllers, Credentials, Jobs, Notifications, QueueStates, Senders, Suppressions,
+    Tenants,
 };
 use convoy_base::clock::Timestamp;
 use convoy_proto::admin::{self, Missing, SwitchReply};
+use convoy_proto::backlog::ConfirmWavesRequest;
 use convoy_proto::controllers::{ControllerFilter, ControllerScope, ResetControllersRequest};
 use convoy_proto::format::{caveats, deletion};
 use convoy_proto::jobs::PauseJobRequest;
 use convoy_proto::notifications::SetSilenceRequest;
 use convoy_proto::objects::{self, PauseTarget};
-use convoy_proto::pauses::stops_user;
 use convoy_proto::senders::PauseUserRequest;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -26,48 +27,42 @@ use crate::context::Context;
 use crate::figures::Figure as _;
 use crate::links;
 use crate::notice::Notice;
+use crate::parameters::Parameters;
 use crate::response::{self, Response};
 
 /// How long the response waits for an action. The action keeps running after that.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The value of a form's field `target` for a user, which `PauseTarget` lacks.
-pub(crate) const USER_TARGET: &str = "USER";
-
 type Outcome = Result<Notice, Status>;
-type Action = fn(&Context) -> BoxFuture<'_, Outcome>;
+pub(crate) type Action = fn(&Context) -> BoxFuture<'_, Outcome>;
 
-/// The action that a form posts to `path`.
-pub(crate) fn find(path: &str) -> Option<Action> {
-    let action: Action = match path {
-        "pause" => |context| pause(context).boxed(),
-        "pause-job" => |context| pause_job(context).boxed(),
-        "resume" => |context| resume(context).boxed(),
-        "pause-user" => |context| pause_user(context).boxed(),
-        "resume-user" => |context| resume_user(context).boxed(),
-        "revoke-user" => |context| revoke_user(context).boxed(),
-        "restore-user" => |context| restore_user(context).boxed(),
-        "revoke-key" => |context| revoke_key(context).boxed(),
-        "retry" => |context| retry(context).boxed(),
-        "end-backoff" => |context| end_backoff(context).boxed(),
-        "enable-source" => |context| enable_source(context).boxed(),
-        "enable-diversion" => |context| set_diversion(context, true).boxed(),
-        "disable-diversion" => |context| set_diversion(context, false).boxed(),
-        "reset-shaping" => |context| reset_shaping(context).boxed(),
-        "delete" | "delete-user-mail" => |context| delete(context).boxed(),
-        "silence" => |context| silence(context).boxed(),
-        "suspend" => |context| suspend(context).boxed(),
-        "suppress" => |context| suppress(context).boxed(),
-        "unsuppress" => |context| unsuppress(context).boxed(),
-        _ => return None,
-    };
-    Some(action)
-}
+/// The actions by the paths to which their forms post.
+pub(crate) const ALL: &[(&str, Action)] = &[
+    ("pause", |it| pause(it).boxed()),
+    ("pause-job", |it| pause_job(it).boxed()),
+    ("resume", |it| resume(it).boxed()),
+    ("revoke-user", |it| revoke_user(it).boxed()),
+    ("restore-user", |it| restore_user(it).boxed()),
+    ("revoke-key", |it| revoke_key(it).boxed()),
+    ("retry", |it| retry(it).boxed()),
+    ("end-backoff", |it| end_backoff(it).boxed()),
+    ("release-hold", |it| end_hold(it, true).boxed()),
+    ("confirm-hold", |it| end_hold(it, false).boxed()),
+    ("enable-source", |it| enable_source(it).boxed()),
+    ("enable-diversion", |it| set_diversion(it, true).boxed()),
+    ("disable-diversion", |it| set_diversion(it, false).boxed()),
+    ("reset-shaping", |it| reset_shaping(it).boxed()),
+    ("delete", |it| delete(it).boxed()),
+    ("silence", |it| silence(it).boxed()),
+    ("suspend", |it| suspend(it).boxed()),
+    ("suppress", |it| suppress(it).boxed()),
+    ("unsuppress", |it| unsuppress(it).boxed()),
+];
 
 /// Runs an action in its own task, so that it finishes even if the browser stops waiting.
 pub(crate) async fn run(action: Action, context: Context) -> Response {
     let shared = Arc::clone(&context.shared);
-    let back = links::local(context.parameters.get("back")).to_owned();
+    let (back, form) = (context.here.clone(), context.parameters.clone());
     let permit = Arc::clone(&shared.action_permits).try_acquire_owned();
     let task = tokio::spawn(async move {
         let _permit = permit.map_err(|_| Status::unavailable("too many actions are running"))?;
@@ -81,15 +76,14 @@ pub(crate) async fn run(action: Action, context: Context) -> Response {
         Ok(Err(failed)) => Status::internal(failed.to_string()).into(),
         Err(_) => Notice::warning("The action is still running. Its result will be in the log."),
     };
-    response::redirect(&links::with_result(&back, &shared.results.keep(result)))
+    let input = if result.tone == "critical" { form } else { Parameters::default() };
+    response::redirect(&links::with_result(&back, &shared.results.keep((result, input))))
 }
 
-/// A result that is a warning if there is anything to add to `done`.
-fn result(done: String, remarks: Vec<String>) -> Notice {
-    match remarks.is_empty() {
-        true => Notice::success(done),
-        false => Notice::warning(format!("{done} {}", remarks.join(" "))),
-    }
+/// A result that is a warning if nothing was affected, or if there is anything to add to `done`.
+fn result(done: String, has_effect: bool, remarks: Vec<String>) -> Notice {
+    let tone = if has_effect && remarks.is_empty() { "ok" } else { "warning" };
+    Notice { tone, text: [vec![done], remarks].concat().join(" ") }
 }
 
 fn switched(done: String, reply: &SwitchReply) -> Notice {
@@ -97,7 +91,7 @@ fn switched(done: String, reply: &SwitchReply) -> Notice {
     if !reply.still_held_by.is_empty() {
         remarks.push(format!("Still restricted by {}.", reply.still_held_by.join(", ")));
     }
-    result(if reply.changed { done } else { "Nothing was changed.".to_owned() }, remarks)
+    result(if reply.changed { done } else { "Nothing was changed.".into() }, reply.changed, remarks)
 }
 
 fn if_changed(done: String, changed: bool) -> Notice {
@@ -105,7 +99,7 @@ fn if_changed(done: String, changed: bool) -> Notice {
 }
 
 fn named(context: &Context) -> objects::NameRequest {
-    objects::NameRequest { name: context.text("name"), expected_version: None }
+    objects::NameRequest { name: context.exact("name"), expected_version: None }
 }
 
 fn unreached(missing: &[Missing]) -> Vec<String> {
@@ -113,14 +107,9 @@ fn unreached(missing: &[Missing]) -> Vec<String> {
     missing.iter().map(text).collect()
 }
 
-/// The value of the field `target` in the form that ends `pause`.
-pub(crate) fn target_name(pause: &objects::Pause) -> &'static str {
-    if stops_user(pause) { USER_TARGET } else { pause.target().as_str_name() }
-}
-
 fn target(context: &Context) -> Result<PauseTarget, Status> {
     let target = PauseTarget::from_str_name(context.parameters.get("target"));
-    target.ok_or_else(|| Status::invalid_argument("the form names no queue, job or tenant"))
+    target.ok_or_else(|| Status::invalid_argument("the form names no queue, job, tenant or user"))
 }
 
 fn duration_ms(context: &Context) -> Result<u64, Status> {
@@ -129,42 +118,24 @@ fn duration_ms(context: &Context) -> Result<u64, Status> {
 }
 
 async fn pause(context: &Context) -> Outcome {
-    let duration_ms = duration_ms(context)?;
-    if context.parameters.get("target") == USER_TARGET {
-        return pause_user(context).await;
-    }
-    let request = admin::PauseRequest {
-        target: target(context)?.into(),
-        name: context.text("name"),
-        reason: context.text("reason"),
-        duration_ms,
+    let (target, duration_ms) = (target(context)?, duration_ms(context)?);
+    let (name, reason) = (context.exact("name"), context.text("reason"));
+    let name = if target == PauseTarget::User { name } else { name.trim().to_owned() };
+    let done = format!("Paused {name}.");
+    let reply = if target == PauseTarget::User {
+        context.change(Senders::pause_user, PauseUserRequest { name, reason, duration_ms }).await?
+    } else {
+        let request = admin::PauseRequest { target: target.into(), name, reason, duration_ms };
+        context.change(Admin::pause, request).await?
     };
-    Ok(switched(format!("Paused {}.", request.name), &context.change(Admin::pause, request).await?))
+    Ok(switched(done, &reply))
 }
 
-/// Pauses one tenant's job.
+/// Pauses exactly one job of one tenant.
 async fn pause_job(context: &Context) -> Outcome {
-    let id = context.parameters.exact("name").unwrap_or_default().to_owned();
-    let request = PauseJobRequest { id, tenant: context.text("tenant"), ..Default::default() };
+    let (id, tenant) = (context.exact("name"), context.text("tenant"));
+    let request = PauseJobRequest { id, tenant, is_exact: true, ..Default::default() };
     Ok(switched(format!("Paused {}.", request.id), &context.change(Jobs::pause, request).await?))
-}
-
-/// Pauses the delivery of a user's mail, by default until it is resumed.
-async fn pause_user(context: &Context) -> Outcome {
-    let minutes = context.parameters.number("minutes").unwrap_or_default();
-    let request = PauseUserRequest {
-        name: context.text("name"),
-        reason: context.text("reason"),
-        duration_ms: minutes.saturating_mul(60_000),
-    };
-    let done = format!("Paused the mail of {}.", request.name);
-    Ok(switched(done, &context.change(Senders::pause_user, request).await?))
-}
-
-async fn resume_user(context: &Context) -> Outcome {
-    let request = objects::GetRequest { name: context.text("name") };
-    let done = format!("Resumed the mail of {}.", request.name);
-    Ok(switched(done, &context.change(Senders::resume_user, request).await?))
 }
 
 async fn revoke_user(context: &Context) -> Outcome {
@@ -173,8 +144,11 @@ async fn revoke_user(context: &Context) -> Outcome {
 }
 
 async fn restore_user(context: &Context) -> Outcome {
+    let reply = context.change(Senders::restore_user, named(context)).await?;
     let done = format!("{} can log in again with its current password.", context.text("name"));
-    Ok(if_changed(done, context.change(Senders::restore_user, named(context)).await?.changed))
+    let notice = if_changed(done, reply.changed);
+    let remark = (!reply.warning.is_empty()).then(|| format!("Warning: {}.", reply.warning));
+    Ok(result(notice.text, reply.changed, remark.into_iter().collect()))
 }
 
 async fn revoke_key(context: &Context) -> Outcome {
@@ -183,34 +157,22 @@ async fn revoke_key(context: &Context) -> Outcome {
 }
 
 async fn resume(context: &Context) -> Outcome {
-    if context.parameters.get("target") == USER_TARGET {
-        return resume_user(context).await;
-    }
-    let name = context.text("name");
-    let done = format!("Resumed {name}.");
-    let reply = match target(context)? {
-        PauseTarget::Queue => {
-            context.change(Admin::resume_queue, admin::QueueRequest { pattern: name }).await?
-        }
-        PauseTarget::Job => {
-            let exact = |field| context.parameters.exact(field).map(str::to_owned);
-            let request = admin::JobRequest {
-                id: exact("name").unwrap_or_default(),
-                tenant: exact("tenant"),
-            };
-            context.change(Admin::resume_job, request).await?
-        }
-        PauseTarget::Tenant => {
-            context.change(Admin::resume_tenant, admin::TenantRequest { name }).await?
-        }
-        PauseTarget::SuspendedTenant => {
-            let request = objects::NameRequest { name, expected_version: None };
-            let changed = context.change(Tenants::resume, request).await?.changed;
-            SwitchReply { changed, ..SwitchReply::default() }
-        }
-        _ => return Err(Status::invalid_argument("nothing to resume")),
+    let (name, tenant) =
+        (context.exact("name"), context.parameters.exact("tenant").map(Into::into));
+    let pause = objects::Pause { target: target(context)?.into(), name, tenant, note: None };
+    Ok(switched(
+        format!("Resumed {}.", pause.name),
+        &context.change(Admin::end_pause, pause).await?,
+    ))
+}
+
+async fn end_hold(context: &Context, releases: bool) -> Outcome {
+    let (call, done) = match releases {
+        true => (QueueStates::release_waves, "Released the hold. Its mail is tried again."),
+        false => (QueueStates::confirm_waves, "Confirmed the hold. Mail that is refused bounces."),
     };
-    Ok(switched(done, &reply))
+    let request = ConfirmWavesRequest { target: context.text("name") };
+    Ok(if_changed(done.to_owned(), context.change(call, request).await?.changed))
 }
 
 async fn retry(context: &Context) -> Outcome {
@@ -221,7 +183,7 @@ async fn retry(context: &Context) -> Outcome {
     };
     let reply = context.change(Admin::schedule, request).await?;
     let done = format!("Scheduled a new attempt for {}.", reply.matching.of("queue"));
-    Ok(result(done, unreached(&reply.missing)))
+    Ok(result(done, reply.matching > 0, unreached(&reply.missing)))
 }
 
 async fn end_backoff(context: &Context) -> Outcome {
@@ -263,14 +225,7 @@ async fn delete(context: &Context) -> Outcome {
     let counted = context.parameters.number("counted");
     let counted = counted.ok_or_else(|| Status::invalid_argument("the mail was not counted"))?;
     let older_than_ms = Timestamp::now().as_millis().saturating_sub(counted);
-    let filter = admin::Filter {
-        queue: context.text("name"),
-        tenant: context.text("tenant"),
-        user: context.text("user"),
-        job_id: context.parameters.exact("job").unwrap_or_default().to_owned(),
-        older_than_ms,
-        ..Default::default()
-    };
+    let filter = admin::Filter { older_than_ms, ..context.deleted_mail() };
     let request = admin::DeleteRequest { filter: Some(filter), no_accounting: false };
     let sends_dsn = context.parameters.get("dsn") == "yes";
     let mut pages = match sends_dsn {
@@ -281,7 +236,7 @@ async fn delete(context: &Context) -> Outcome {
     while let Some(page) = pages.next().await {
         done = page?;
     }
-    Ok(result(deletion(&done, sends_dsn), unreached(&done.missing)))
+    Ok(result(deletion(&done, sends_dsn), done.deleted > 0, unreached(&done.missing)))
 }
 
 /// Silences a finding, or ends its silence if the duration is 0.
@@ -306,7 +261,7 @@ async fn suspend(context: &Context) -> Outcome {
 async fn suppress(context: &Context) -> Outcome {
     let entry = objects::Suppression {
         tenant: context.text("tenant"),
-        address: context.text("address"),
+        address: context.address("address"),
         reason: context.text("reason"),
         source: "manual".to_owned(),
         ..objects::Suppression::default()

@@ -4,7 +4,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::LazyLock;
 
-pub(crate) const SCRIPT: &str = concat!(
+const SCRIPT: &str = concat!(
     "\"use strict\";\n",
     include_str!("../assets/uplot/uPlot.iife.min.js"),
     include_str!("../assets/theme.js"),
@@ -13,7 +13,7 @@ pub(crate) const SCRIPT: &str = concat!(
     include_str!("../assets/keyboard.js"),
 );
 
-pub(crate) const STYLE: &str = concat!(
+const STYLE: &str = concat!(
     include_str!("../assets/uplot/uPlot.min.css"),
     include_str!("../assets/layout.css"),
     include_str!("../assets/components.css"),
@@ -21,7 +21,14 @@ pub(crate) const STYLE: &str = concat!(
     include_str!("../assets/reports.css"),
 );
 
-pub(crate) const ICON: &str = include_str!("../assets/icon.svg");
+const ICON: &str = include_str!("../assets/icon.svg");
+
+/// The name, media type and text of each.
+pub(crate) const ALL: [(&str, &str, &str); 3] = [
+    ("console.js", "text/javascript; charset=utf-8", SCRIPT),
+    ("console.css", "text/css; charset=utf-8", STYLE),
+    ("icon.svg", "image/svg+xml", ICON),
+];
 
 /// A hash of the assets. It is part of their URLs, so browsers can cache them indefinitely.
 pub(crate) fn version() -> u64 {

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_admin::calls::{Admin, Call, QueueStates};
+use convoy_admin::calls::{Admin, Call, Lookups, QueueStates};
 use convoy_admin::client::Client;
+use convoy_presentation::outcome_report::Plan;
 use convoy_proto::admin::{self, ListDone, ListEnd, ListRow, QueueRow, list_item, queue_item};
 use convoy_proto::backlog::QueueState;
+use convoy_proto::lookups::OutcomesReply;
 use futures_util::StreamExt as _;
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -28,6 +30,22 @@ pub(crate) fn in_queue(pattern: &str) -> admin::Filter {
 }
 
 impl Context {
+    /// The mail that the form of a deletion names. Only its queue can be a pattern.
+    pub(crate) fn deleted_mail(&self) -> admin::Filter {
+        let [queue, tenant, user, api_key, exact_job_id] =
+            ["queue", "tenant", "user", "key", "job"].map(|name| self.exact(name));
+        let without_tenant = tenant.is_empty() && !exact_job_id.is_empty();
+        admin::Filter {
+            queue,
+            tenant,
+            user,
+            api_key,
+            exact_job_id,
+            without_tenant,
+            ..Default::default()
+        }
+    }
+
     /// Makes a call that changes nothing.
     pub(crate) async fn read<Q, R>(&self, call: Call<Q, R>, message: Q) -> Result<R, Status> {
         self.call(call, message, CALL_TIMEOUT).await
@@ -47,6 +65,16 @@ impl Context {
         let is_denied = reply.as_ref().is_err_and(|it| it.code() == Code::PermissionDenied);
         self.permissions.record(is_denied);
         reply
+    }
+
+    /// The replies for the range and for the one before it.
+    pub(crate) async fn outcomes(
+        &self,
+        plan: &Plan,
+    ) -> Result<(OutcomesReply, Option<OutcomesReply>), Status> {
+        let reply = self.read(Lookups::outcomes, plan.request.clone()).await?;
+        let Some(request) = plan.previous.clone() else { return Ok((reply, None)) };
+        Ok((reply, Some(self.read(Lookups::outcomes, request).await?)))
     }
 
     /// Collects the reply of `Queues`. The request must limit the number of rows.

@@ -28,6 +28,11 @@ pub(crate) trait Figure: Copy + Into<u64> {
         }
     }
 
+    /// As a size in bytes, in kilobytes and without a unit.
+    fn kbytes(self) -> String {
+        format::kbytes(self.into())
+    }
+
     /// As a time in milliseconds since 1970, in the node's time zone. Empty for 0.
     fn time(self) -> String {
         format::time(self.into())

@@ -5,8 +5,9 @@ use convoy_base::id::Role;
 use convoy_proto::format::time_zoned;
 
 use crate::context::Context;
-use crate::links;
+use crate::links::{self, Login};
 use crate::notice::Notice;
+use crate::parameters::Parameters;
 
 /// An entry of the menu.
 pub(crate) struct MenuItem {
@@ -75,6 +76,7 @@ pub(crate) struct Frame {
     /// The node's offset from UTC, such as `+0100`.
     pub(crate) zone: String,
     pub(crate) result: Option<Notice>,
+    input: Parameters,
 }
 
 impl Frame {
@@ -82,6 +84,8 @@ impl Frame {
         let Context { visitor, connection, .. } = context;
         let has_session = visitor.session.is_some();
         let now = time_zoned(Timestamp::now().as_millis());
+        let (result, input) =
+            context.shared.results.take(context.parameters.get(links::RESULT)).unzip();
         Self {
             section,
             host_name: connection.host_name.clone(),
@@ -92,8 +96,23 @@ impl Frame {
             csrf: visitor.csrf_token.0.clone(),
             here: context.here.clone(),
             zone: now[now.rfind(['+', '-']).unwrap_or_default()..].to_owned(),
-            result: context.shared.results.take(context.parameters.get(links::RESULT)),
+            result,
+            input: input.unwrap_or_default(),
         }
+    }
+
+    pub(crate) fn login(&self, has_ended: bool) -> String {
+        links::login(&self.here, if has_ended { Login::SessionEnded } else { Login::Wanted })
+    }
+
+    /// The link to the page that confirms an action, and then returns to this page.
+    pub(crate) fn confirmation(&self, path: &str, name: &str, tenant: &str) -> String {
+        links::page(path, &[("name", name), ("tenant", tenant), ("back", &self.here)])
+    }
+
+    /// What the visitor had entered into the form that was refused.
+    pub(crate) fn input(&self, name: &str) -> &str {
+        self.input.exact(name).unwrap_or_default()
     }
 
     /// Whether the page offers actions. The role is checked again for each call.

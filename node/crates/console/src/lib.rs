@@ -1,4 +1,4 @@
-//! The web console under `/console`.
+//! The web console under `/console`, and the HTML of the web monitor.
 //!
 //! A page calls the gRPC services in process, with the role of its visitor, and renders the replies
 //! with a template from `templates/`. The scripts in `assets/` refresh parts of a page and draw its
@@ -10,12 +10,12 @@ mod assets;
 mod calls;
 mod causes;
 mod chart;
-mod console;
 mod context;
 mod figures;
 mod frame;
 mod links;
 mod login;
+mod monitor;
 mod notice;
 mod pages;
 mod parameters;
@@ -23,4 +23,7 @@ mod response;
 mod routes;
 mod sessions;
 
-pub use self::console::Console;
+pub use axum::Router;
+
+pub use self::monitor::TEMPLATES;
+pub use self::routes::routes;

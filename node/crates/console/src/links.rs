@@ -3,6 +3,7 @@
 use hyper::Uri;
 
 pub(crate) const HOME: &str = "/console/";
+pub(crate) const HEALTH: &str = "/console/health";
 
 /// The parameter that names the result of an action, which the page shows once.
 pub(crate) const RESULT: &str = "result";
@@ -45,8 +46,16 @@ pub(crate) fn message(id: &str) -> String {
     to("message", "id", id)
 }
 
-pub(crate) fn login(next: &str) -> String {
-    to("login", "next", if next == HOME { "" } else { next })
+/// Why a client is sent to the login page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Login {
+    Wanted,
+    SessionEnded,
+}
+
+pub(crate) fn login(next: &str, why: Login) -> String {
+    let ended = if why == Login::SessionEnded { "yes" } else { "" };
+    page("login", &[("next", if next == HOME { "" } else { next }), ("ended", ended)])
 }
 
 /// `url` if it belongs to the console, and otherwise the overview. A form or a link can therefore
@@ -56,11 +65,11 @@ pub(crate) fn local(url: &str) -> &str {
     if is_local { url } else { HOME }
 }
 
-/// The URL of a request without the parameter [`RESULT`].
+/// The URL of a request without the parameters [`RESULT`] and `refresh`.
 pub(crate) fn canonical(uri: &Uri) -> String {
     let pairs: Vec<_> =
         form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).collect();
-    let kept = pairs.iter().filter(|(name, _)| name != RESULT);
+    let kept = pairs.iter().filter(|(name, _)| name != RESULT && name != "refresh");
     let kept: Vec<_> = kept.map(|(name, value)| (&**name, &**value)).collect();
     page(uri.path().strip_prefix(HOME).unwrap_or_default(), &kept)
 }

@@ -3,15 +3,15 @@
 
 use askama::Template;
 use convoy_admin::access::role_of_key;
-use convoy_admin::web::ConsoleConnection;
+use convoy_admin::web::{ConsoleConnection, ProxyUser};
 use convoy_base::clock::Timestamp;
-use hyper::StatusCode;
 use hyper::header::{HeaderValue, SET_COOKIE};
+use hyper::{Method, StatusCode};
 use tracing::info;
 
 use crate::access::{Access, session_cookie};
 use crate::context::Context;
-use crate::parameters::Parameters;
+use crate::parameters::{Parameters, Visit};
 use crate::response::{self, Response};
 use crate::sessions::MAX_AGE;
 use crate::{assets, links};
@@ -23,17 +23,23 @@ struct LoginPage<'a> {
     may_send_tokens: bool,
     /// Whether the address would have a role under the node's own name.
     is_foreign: bool,
+    has_ended: bool,
+    /// Whether the address has a role without a login.
+    has_role: bool,
     csrf: String,
     next: &'a str,
     problem: &'a str,
 }
 
-pub(crate) fn form(
-    access: &Access,
-    connection: &ConsoleConnection,
-    query: &Parameters,
-) -> Response {
-    page(access, connection, query, (StatusCode::OK, ""))
+pub(crate) fn answer(access: &Access, Visit { head, connection, parameters }: &Visit) -> Response {
+    if head.extensions.get::<ProxyUser>().is_some() {
+        return response::redirect(links::local(parameters.get("next")));
+    } else if head.method == Method::POST {
+        return submit(access, connection, parameters);
+    }
+    let page = page(access, connection, parameters, (StatusCode::OK, ""));
+    // Without the old cookie, the role of the address applies again.
+    if parameters.get("ended").is_empty() { page } else { with_cookie(page, connection, "", 0) }
 }
 
 fn page(
@@ -45,6 +51,8 @@ fn page(
     let page = LoginPage {
         may_send_tokens: connection.client.may_send_tokens(),
         is_foreign: connection.client.role.is_some() && !connection.is_rebinding_safe,
+        has_ended: !parameters.get("ended").is_empty(),
+        has_role: access.by_address(connection).is_some(),
         csrf: access.login_token(connection).0,
         next: links::local(parameters.get("next")),
         problem,
@@ -52,11 +60,7 @@ fn page(
     response::with_status(status, response::html(&page))
 }
 
-pub(crate) fn submit(
-    access: &Access,
-    connection: &ConsoleConnection,
-    form: &Parameters,
-) -> Response {
+fn submit(access: &Access, connection: &ConsoleConnection, form: &Parameters) -> Response {
     let refuse = |status, problem| page(access, connection, form, (status, problem));
     let (client, token, now) = (connection.client, form.get("token"), Timestamp::now());
     if !client.may_send_tokens() || !access.login_token(connection).matches(form.get("csrf")) {
@@ -79,18 +83,23 @@ pub(crate) fn submit(
     }
     info!("console: {} logged in with API key {}", client.address, key.value.name);
     let id = access.sessions.open(token, now);
-    redirect_with_cookie(links::local(form.get("next")), connection, &id, MAX_AGE.as_secs())
+    with_cookie(
+        response::redirect(links::local(form.get("next"))),
+        connection,
+        &id,
+        MAX_AGE.as_secs(),
+    )
 }
 
 pub(crate) fn log_out(context: &Context) -> Response {
     if let Some(id) = &context.visitor.session {
         context.shared.access.sessions.close(id);
     }
-    redirect_with_cookie(links::HOME, &context.connection, "", 0)
+    with_cookie(response::redirect(links::HOME), &context.connection, "", 0)
 }
 
-fn redirect_with_cookie(
-    location: &str,
+fn with_cookie(
+    mut response: Response,
     connection: &ConsoleConnection,
     id: &str,
     max_age_s: u64,
@@ -100,7 +109,6 @@ fn redirect_with_cookie(
     let cookie =
         format!("{name}={id}; Path=/console; Max-Age={max_age_s}; HttpOnly; SameSite=Lax{secure}");
     let cookie = HeaderValue::from_str(&cookie).expect("a session id is hexadecimal");
-    let mut response = response::redirect(location);
     response.headers_mut().insert(SET_COOKIE, cookie);
     response
 }

@@ -31,7 +31,7 @@ impl Notice {
     /// A warning for each node whose figures a reply lacks.
     pub(crate) fn of_missing(missing: &[Missing]) -> Vec<Self> {
         let text = |Missing { node, reason }: &Missing| {
-            format!("n{node} does not answer, so its data is missing here: {reason}")
+            format!("n{node} does not answer, so these figures may be incomplete: {reason}")
         };
         missing.iter().map(text).map(Self::warning).collect()
     }
@@ -52,12 +52,17 @@ impl From<Status> for Notice {
 
 /// The results of recent actions. A URL carries only the id of a result, so that a link cannot make
 /// the console show arbitrary text.
-#[derive(Default)]
-pub(crate) struct Results(Mutex<VecDeque<(String, Notice)>>);
+pub(crate) struct Results<T>(Mutex<VecDeque<(String, T)>>);
 
-impl Results {
+impl<T> Default for Results<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T> Results<T> {
     /// Keeps a result and returns its id.
-    pub(crate) fn keep(&self, result: Notice) -> String {
+    pub(crate) fn keep(&self, result: T) -> String {
         let id = format!("{:032x}", rand::random::<u128>());
         let mut results = self.0.lock();
         results.truncate(MAX_RESULTS - 1);
@@ -65,7 +70,7 @@ impl Results {
         id
     }
 
-    pub(crate) fn take(&self, id: &str) -> Option<Notice> {
+    pub(crate) fn take(&self, id: &str) -> Option<T> {
         let mut results = self.0.lock();
         let at = results.iter().position(|(known, _)| known == id)?;
         results.remove(at).map(|(_, result)| result)

@@ -1,10 +1,51 @@
-//! The parameters of a query or a form, with their limits. Performs no I/O.
+//! The parameters of a query or a form, with their limits.
 
+use std::time::Duration;
+
+use axum::extract::{FromRequest, Request};
+use convoy_admin::web::ConsoleConnection;
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use tokio::time::timeout;
+
+use crate::access::is_cross_site;
+use crate::response::{Response, refusal};
+
+const MAX_FORM_BYTES: usize = 16 << 10;
+const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_PARAMETERS: usize = 32;
 const MAX_VALUE_BYTES: usize = 4096;
 
+/// A request of anyone, with the query of a GET or the form of a POST.
+pub(crate) struct Visit {
+    pub(crate) head: Parts,
+    pub(crate) connection: ConsoleConnection,
+    pub(crate) parameters: Parameters,
+}
+
+impl<S: Sync> FromRequest<S> for Visit {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Response> {
+        let (mut head, body) = request.into_parts();
+        let parameters = if head.method == Method::POST {
+            let read = timeout(FORM_TIMEOUT, axum::body::to_bytes(body, MAX_FORM_BYTES)).await;
+            if is_cross_site(&head.headers) {
+                return Err(refusal(StatusCode::FORBIDDEN, "Another web site sent this form."));
+            }
+            let text = format!("The form is incomplete, or has over {MAX_FORM_BYTES} bytes.");
+            read.ok().and_then(Result::ok).ok_or(text).and_then(|form| Parameters::parse(&form))
+        } else {
+            Parameters::parse(head.uri.query().unwrap_or_default().as_bytes())
+        };
+        let parameters = parameters.map_err(|text| refusal(StatusCode::BAD_REQUEST, &text))?;
+        let connection = head.extensions.remove().expect("the listener adds it");
+        Ok(Self { head, connection, parameters })
+    }
+}
+
 /// Decoded names and values.
-#[derive(Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Parameters(Vec<(String, String)>);
 
 impl Parameters {

@@ -4,12 +4,9 @@ use askama::Template;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::StatusCode;
-use hyper::header::{
-    ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION,
-};
+use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION};
 use tracing::error;
 
-use crate::assets::{ICON, SCRIPT, STYLE};
 use crate::{assets, links};
 
 pub(crate) type Response = hyper::Response<Full<Bytes>>;
@@ -60,22 +57,13 @@ struct Refusal<'a> {
 /// A page that says why a request was refused.
 pub(crate) fn refusal(status: StatusCode, text: &str) -> Response {
     let page = Refusal { title: status.canonical_reason().unwrap_or_default(), text };
-    let mut response = with_status(status, html(&page));
-    if status == StatusCode::METHOD_NOT_ALLOWED {
-        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, POST"));
-    }
-    response
+    with_status(status, html(&page))
 }
 
-/// The asset at `path`, which any client may read.
-pub(crate) fn asset(path: &str) -> Option<Response> {
-    let mut response = match path {
-        "console.js" => new("text/javascript; charset=utf-8", SCRIPT),
-        "console.css" => new("text/css; charset=utf-8", STYLE),
-        "icon.svg" => new("image/svg+xml", ICON),
-        _ => return None,
-    };
+/// An asset, which any client may read.
+pub(crate) fn asset(media_type: &'static str, text: &'static str) -> Response {
+    let mut response = new(media_type, text);
     let indefinitely = HeaderValue::from_static("max-age=31536000, immutable");
     response.headers_mut().insert(CACHE_CONTROL, indefinitely);
-    Some(response)
+    response
 }

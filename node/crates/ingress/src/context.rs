@@ -326,6 +326,7 @@ impl IngressContext {
             config,
             tenants: &self.tenants,
             tenant: passage.request.tenant.as_deref(),
+            api_key: passage.request.api_key.as_deref(),
             transactional: passage.request.transactional,
             timing: passage.request.timing,
             round_robin: &self.round_robin,

@@ -457,6 +457,7 @@ impl Importer {
     fn reception(&self, id: MessageId) -> Reception<'_> {
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
         Reception {
+            api_key: None,
             config: &self.config,
             tenants: &self.shared.tenants,
             tenant: None,

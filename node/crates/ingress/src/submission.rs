@@ -492,6 +492,7 @@ impl Reception<'_> {
                 tls: incoming.tls.as_ref().map(tls_info),
             },
             SubmitChannel::Api => Origin::Api {
+                key: self.api_key.map(str::to_owned),
                 client: self.client,
                 local: self.local,
                 tls: incoming.tls.as_ref().map(tls_info),

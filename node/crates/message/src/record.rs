@@ -321,7 +321,7 @@ impl Record {
                 record.rcv_smtp_user = user.clone().unwrap_or_default();
                 record.set_received_tls(tls.as_ref());
             }
-            Origin::Api { client, local, tls } => {
+            Origin::Api { client, local, tls, .. } => {
                 record.src_type = "api".to_owned();
                 record.rcv_source_ip = client.to_string();
                 record.src_mta = ["http (", &record.rcv_source_ip, ")"].concat();

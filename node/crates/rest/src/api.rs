@@ -3,21 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, HttpBody};
-use axum::extract::DefaultBodyLimit;
+use axum::body::{Body, HttpBody as _};
+use axum::extract::{DefaultBodyLimit, State};
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_TYPE};
 use axum::http::{HeaderValue, Method, Request, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
-use axum::{BoxError, Router};
+use axum::routing::{any, get};
+use axum::{Extension, Router};
 use bytes::Bytes;
 use convoy_admin::calls::Services;
-use convoy_admin::web::{Client, ProxyUser, RestPort};
+use convoy_admin::web::{Client, ProxyUser};
 use convoy_proto::objects::ApiKey;
 use convoy_state::meta::directory::Directory;
-use futures_util::future::BoxFuture;
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use hyper::body::Incoming;
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use tokio::time::timeout;
 use tower::ServiceExt as _;
 
@@ -61,7 +60,9 @@ impl Api {
         let backend = Arc::new(backend::Backend::new(services, timeouts));
         let router = router
             .route(DESCRIPTION_PATH, get(describe))
-            .fallback(unknown_path)
+            .route("/api/v1", any(unknown_path))
+            .route("/api/v1/", any(unknown_path))
+            .route("/api/v1/{*path}", any(unknown_path))
             .method_not_allowed_fallback(unknown_method)
             .layer(DefaultBodyLimit::disable())
             .with_state(Arc::clone(&backend));
@@ -70,11 +71,15 @@ impl Api {
         Self { router, sparkpost, directory, body_timeout: timeouts.body }
     }
 
-    /// Handles one request.
-    pub async fn respond<B>(&self, request: Request<B>, client: Client) -> Response<Full<Bytes>>
-    where
-        B: HttpBody<Data = Bytes, Error: Into<BoxError>>,
-    {
+    /// The routes below `/api/v1`. Each request needs a [`Client`] among its extensions.
+    pub fn routes(self: &Arc<Self>) -> Router {
+        let surround = async |api: State<Arc<Self>>, client: Extension<Client>, request, next| {
+            Box::pin(api.respond(request, *client, next)).await
+        };
+        self.router.clone().route_layer(from_fn_with_state(Arc::clone(self), surround))
+    }
+
+    async fn respond(&self, request: Request<Body>, client: Client, next: Next) -> Response {
         let (mut head, body) = request.into_parts();
         // A client that may read the web monitor may also read the description.
         let is_open = head.uri.path() == DESCRIPTION_PATH
@@ -108,12 +113,12 @@ impl Api {
                 if let Some(key) = key {
                     head.extensions.insert(key);
                 }
-                self.route(Request::from_parts(head, Body::from(body)), check).await.unwrap_or_else(
-                    |error| {
+                Self::route(Request::from_parts(head, Body::from(body)), next, check)
+                    .await
+                    .unwrap_or_else(|error| {
                         lapsed = lapsed_key(&self.directory, &headers);
                         error.into_response()
-                    },
-                )
+                    })
             }
         };
         let (mut head, body) = response.into_parts();
@@ -128,9 +133,7 @@ impl Api {
         if is_unread {
             head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        // Every response body is in memory, so reading it cannot fail.
-        let body = body.collect().await.unwrap_or_default().to_bytes();
-        Response::from_parts(head, Full::new(body))
+        Response::from_parts(head, body)
     }
 
     /// Handles a request in SparkPost's format, whose `key` the caller has authenticated. Returns
@@ -148,40 +151,26 @@ impl Api {
     /// Runs the route of a request, as long as `check` finds its key valid. A change that has begun
     /// is completed and answered, so that its client knows the result.
     async fn route(
-        &self,
         request: Request<Body>,
+        next: Next,
         check: impl Fn() -> Result<()>,
     ) -> Result<Response> {
         check()?;
         let is_read = request.method().is_safe();
-        let mut routed = Box::pin(self.router.clone().oneshot(request));
+        let mut routed = Box::pin(next.run(request));
         loop {
             let step = timeout(KEY_CHECK_INTERVAL, &mut routed).await;
             if is_read {
                 check()?;
             }
-            if let Ok(result) = step {
-                let Ok(response) = result;
+            if let Ok(response) = step {
                 return Ok(response);
             }
         }
     }
 }
 
-impl RestPort for Api {
-    fn answer(
-        &self,
-        request: Request<Incoming>,
-        client: Client,
-    ) -> BoxFuture<'_, Response<Full<Bytes>>> {
-        Box::pin(self.respond(request, client))
-    }
-}
-
-async fn read<B>(body: B, (max_bytes, max_time): (usize, Duration)) -> Result<Bytes>
-where
-    B: HttpBody<Data = Bytes, Error: Into<BoxError>>,
-{
+async fn read(body: Body, (max_bytes, max_time): (usize, Duration)) -> Result<Bytes> {
     let too_large = || {
         let text = format!("the request body may have at most {max_bytes} bytes");
         ErrorCode::BodyTooLarge.because(text)

@@ -36,7 +36,7 @@ const LOCAL: Client = Client {
 const ACME_CREATED_MS: u64 = 77;
 
 struct Site {
-    api: Api,
+    api: Arc<Api>,
     fake: Arc<Fake>,
 }
 
@@ -138,11 +138,20 @@ impl Site {
             lookups: fake.clone(),
             senders: fake.clone(),
         };
-        Self { api: Api::with_timeouts(Arc::new(services), directory, timeouts), fake }
+        Self { api: Arc::new(Api::with_timeouts(Arc::new(services), directory, timeouts)), fake }
+    }
+
+    async fn respond(
+        &self,
+        mut request: Request<Body>,
+        client: Client,
+    ) -> axum::response::Response {
+        request.extensions_mut().insert(client);
+        tower::ServiceExt::oneshot(self.api.routes(), request).await.unwrap()
     }
 
     async fn send(&self, request: Request<Body>, client: Client) -> Reply {
-        let (head, body) = self.api.respond(request, client).await.into_parts();
+        let (head, body) = self.respond(request, client).await.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         let body = serde_json::from_slice(&body).unwrap_or_default();
         Reply { status: head.status.as_u16(), headers: head.headers, body }

@@ -266,6 +266,7 @@ mod tests {
         rich.origin = Origin::Pickup { host: "h".to_owned() };
         check(rich.clone());
         rich.origin = Origin::Api {
+            key: Some("shop".to_owned()),
             client: "192.0.2.1".parse().unwrap(),
             local: "192.0.2.2".parse().unwrap(),
             tls: None,

@@ -7,7 +7,6 @@ use convoy_admin as admin;
 use convoy_admin::backup::service as backup;
 use convoy_admin::calls::Services;
 use convoy_admin::objects::suppressions;
-use convoy_console::Console;
 use convoy_ingress::{FieldCounter, Ingress};
 use convoy_proto::MAX_CONFIG_MESSAGE_BYTES;
 use convoy_proto::addresses::addresses_server::AddressesServer;
@@ -63,7 +62,7 @@ pub(crate) struct OperatorServices {
     /// The gRPC routes. A clone shares the services.
     pub(crate) grpc: RoutesBuilder,
     pub(crate) rest: Arc<Api>,
-    pub(crate) console: Arc<Console>,
+    pub(crate) console: convoy_console::Router,
     ports: Weak<admin::Ports>,
 }
 
@@ -131,7 +130,7 @@ impl OperatorServices {
             warm_ups: admin.clone(),
             admin,
         });
-        let console = Arc::new(Console::new(Arc::clone(&services), directory.clone()));
+        let console = convoy_console::routes(Arc::clone(&services), directory.clone());
         let rest = Arc::new(Api::new(services, directory));
         Self { grpc, rest, console, ports: Arc::downgrade(&ports()) }
     }

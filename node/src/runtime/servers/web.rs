@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use convoy_admin::Ports;
 use convoy_admin::web::{Pages, Web, WebPort};
 use convoy_config::{ActiveConfigVersion, Config};
+use convoy_console::TEMPLATES;
 use convoy_ingress::smtp::listener;
 use convoy_tls::acceptor::failure;
 use convoy_tls::suite::openssl_names::Negotiated;
@@ -64,9 +65,9 @@ pub(crate) fn start(
     mut reloads: watch::Receiver<ActiveConfigVersion>,
 ) -> (Vec<SocketAddr>, JoinHandle<()>) {
     let config = Arc::clone(&adapter.config);
-    let pages = Pages::new(Arc::clone(admin_ports), Arc::new(adapter));
-    let pages = pages.with_api(Arc::clone(&services.rest) as _);
-    let pages = Arc::new(pages.with_console(Arc::clone(&services.console) as _));
+    let routes = services.rest.routes().merge(services.console.clone());
+    let pages = Pages::new(Arc::clone(admin_ports), Arc::new(adapter), routes, TEMPLATES);
+    let pages = Arc::new(pages);
     let mut wanted = config.load().server.web.addresses();
     let mut open = listen(&wanted, &pages);
     let addresses = open.iter().map(Web::address).collect();

@@ -74,6 +74,8 @@ impl Words {
         self.option("queue", &filter.queue)
             .option("tenant", &filter.tenant)
             .option("user", &filter.user)
+            .option("api-key", &filter.api_key)
+            .flag("without-tenant", filter.without_tenant)
             .option("jobid", &filter.job_id)
             .option("exact-jobid", &filter.exact_job_id)
             .option("transmission", &filter.transmission_id)
@@ -182,6 +184,10 @@ arguments! {
             .option("jobid", &mail.job_id)
             .option("transmission", &mail.transmission_id)
     };
+    objects::Pause: |r, w| w
+        .word(pause_target(r.target()))
+        .word(&r.name)
+        .job_tenant(r.tenant.as_deref());
     admin::TenantRequest: |r, w| w.word(&r.name);
     admin::PauseRequest: |r, w| w
         .word(pause_target(r.target()))

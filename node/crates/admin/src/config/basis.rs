@@ -57,7 +57,7 @@ impl Basis<'_> {
             Some(old) => (old.version, Side::of(&old), Side::of(active)),
             None => (0, Side::of(active), Side::new(pushed.clone())),
         };
-        let diff = off_thread(move || diff::unified(&old, &new, false)).await?;
+        let diff = off_thread(move || diff::unified(&old, &new, diff::Shown::Masked)).await?;
         Ok((!diff.is_empty()).then_some(Undone { since, diff }))
     }
 }

@@ -1,10 +1,12 @@
 //! Unified diff of two bundles of configuration files.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use convoy_config::{Bundle, without_secrets};
 use convoy_state::meta::model::Configuration;
+use regex::Regex;
 use similar::{ChangeTag, TextDiff};
 
 /// Number of context lines around a change.
@@ -47,7 +49,7 @@ impl Side {
 
 /// Returns the unified diff, which is empty if the sides are equal. A changed secret counts as a
 /// difference, but its value is masked unless `secrets` is true.
-pub(crate) fn unified(old: &Side, new: &Side, secrets: bool) -> String {
+pub(crate) fn unified(old: &Side, new: &Side, shown: Shown) -> String {
     let (mut text, old_texts, new_texts) = (String::new(), old.texts(), new.texts());
     for (was, is) in old.names(new) {
         let (before, after) = (old_texts.get(&*was).copied(), new_texts.get(&*is).copied());
@@ -64,12 +66,12 @@ pub(crate) fn unified(old: &Side, new: &Side, secrets: bool) -> String {
         };
         text += &format!("--- {}\n", head(before.is_some(), &old.label, &was));
         text += &format!("+++ {}\n", head(after.is_some(), &new.label, &is));
-        hunks(before.unwrap_or_default(), after.unwrap_or_default(), secrets, &mut text);
+        hunks(before.unwrap_or_default(), after.unwrap_or_default(), shown, &mut text);
     }
     text
 }
 
-fn hunks(before: &str, after: &str, secrets: bool, text: &mut String) {
+fn hunks(before: &str, after: &str, shown: Shown, text: &mut String) {
     let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(before, after);
     for hunk in diff.unified_diff().context_radius(CONTEXT).iter_hunks() {
         *text += &format!("{}\n", hunk.header());
@@ -80,15 +82,45 @@ fn hunks(before: &str, after: &str, secrets: bool, text: &mut String) {
                 ChangeTag::Insert => '+',
             });
             let line = change.value().trim_end_matches(['\r', '\n']);
-            *text += &if secrets { line.to_owned() } else { without_secrets(line) };
+            *text += &shown.line(line);
             text.push('\n');
         }
     }
 }
 
-/// Returns the text with its secrets masked.
-pub(crate) fn mask_secrets(text: &str) -> String {
-    text.lines().map(|line| without_secrets(line) + "\n").collect()
+/// How much of a configuration's text a caller gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shown {
+    Whole,
+    /// With masks for its secrets.
+    Masked,
+    /// Also without comments and the paths of URLs, where no rule could recognise a secret.
+    Bare,
+}
+
+impl Shown {
+    fn line(self, line: &str) -> String {
+        static PATH: LazyLock<Regex> = LazyLock::new(|| {
+            Regex::new(r#"(?i)((?:https?://|-url\s+"?[^\s:/]+)[^\s/?]*)(?:/[^\s/"]|\?)[^\s"]*"#)
+                .expect("the pattern is valid")
+        });
+        match self {
+            Self::Whole => line.to_owned(),
+            Self::Masked => without_secrets(line),
+            Self::Bare => {
+                let masked = without_secrets(line.split('#').next().unwrap_or_default());
+                PATH.replace_all(&masked, "$1/********").into_owned()
+            }
+        }
+    }
+
+    pub(crate) fn text(self, text: String) -> String {
+        if self == Self::Whole {
+            text
+        } else {
+            text.lines().map(|it| self.line(it) + "\n").collect()
+        }
+    }
 }
 
 #[cfg(test)]
@@ -121,17 +153,36 @@ mod tests {
 @@ -0,0 +1 @@
 +w 4
 ";
-        assert_eq!(unified(&old, &new, false), expected);
-        assert_eq!(unified(&old, &old, false), "");
+        assert_eq!(unified(&old, &new, Shown::Masked), expected);
+        assert_eq!(unified(&old, &old, Shown::Masked), "");
     }
 
     #[test]
     fn a_changed_password_appears_as_a_masked_change() {
         let old = side("1", &[("c", "<smtp-user a>\npassword one\n</smtp-user>\n")]);
         let new = side("2", &[("c", "<smtp-user a>\npassword twotwo\n</smtp-user>\n")]);
-        let shown = unified(&old, &new, false);
+        let shown = unified(&old, &new, Shown::Masked);
         assert!(shown.contains("-password ********\n+password ********\n"), "{shown}");
-        assert!(unified(&old, &new, true).contains("+password twotwo\n"));
-        assert_eq!(mask_secrets("password one"), "password ********\n");
+        assert!(unified(&old, &new, Shown::Whole).contains("+password twotwo\n"));
+        assert_eq!(Shown::Masked.text(("password one").to_owned()), "password ********\n");
+    }
+
+    #[test]
+    fn a_reader_without_secrets_gets_no_comment_and_only_the_origin_of_a_url() {
+        for (line, expected) in [
+            (
+                "notify slack https://a.example:8/x/tok 1s # pw",
+                "notify slack https://a.example:8/******** 1s ",
+            ),
+            (
+                "http-webhook-url \"HTTP://a.example/t\"",
+                "http-webhook-url \"HTTP://a.example/********\"",
+            ),
+            ("http-webhook-url a.example/t", "http-webhook-url a.example/********"),
+            ("#password old", ""),
+            ("include /etc/a", "include /etc/a"),
+        ] {
+            assert_eq!(Shown::Bare.line(line), expected);
+        }
     }
 }

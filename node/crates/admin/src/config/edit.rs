@@ -59,7 +59,7 @@ async fn attempt(
     let mut undone = None;
     if base_version != 0 {
         let old = only_file(&versions::configuration(ports, base_version).await?);
-        let diff = diff::unified(&old, &only_file(&active), false);
+        let diff = diff::unified(&old, &only_file(&active), diff::Shown::Masked);
         undone = (!diff.is_empty()).then_some(Undone { since: base_version, diff });
     }
     let origin = format!("config {} {name}", if text.is_some() { "put" } else { "delete" });

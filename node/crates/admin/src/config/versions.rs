@@ -7,7 +7,7 @@ use convoy_state::meta::model::{ConfigVersionInfo, Configuration};
 use tonic::Status;
 
 use super::bundles::{bundle, missing};
-use super::diff::{self, Side};
+use super::diff::{self, Shown, Side};
 use crate::ports::Ports;
 use crate::rpc::reply::off_thread;
 
@@ -39,6 +39,7 @@ pub(super) fn no_such_file(name: &str) -> Status {
 pub(crate) async fn show(
     ports: &Ports,
     request: proto::ConfigShowRequest,
+    shown: Shown,
 ) -> Result<proto::ConfigShowReply, Status> {
     let active = ports.meta.cluster().borrow().configuration.as_ref().map_or(0, |c| c.version);
     let mut configuration = configuration(ports, request.version).await?;
@@ -53,9 +54,7 @@ pub(crate) async fn show(
         author: configuration.author,
         comment: configuration.comment,
     };
-    let shown = move |(name, text): (String, String)| {
-        (name, if request.secrets { text } else { diff::mask_secrets(&text) })
-    };
+    let shown = move |(name, text)| (name, shown.text(text));
     let (files, flattened) = off_thread(move || {
         let files: Vec<_> = configuration.files.into_iter().map(shown).collect();
         let several = Bundle::new(files.clone()).ok().filter(|bundle| bundle.files().len() > 1);
@@ -91,8 +90,8 @@ pub(crate) fn history(ports: &Ports) -> proto::ConfigHistoryReply {
 pub(crate) async fn diff(
     ports: &Ports,
     request: proto::ConfigDiffRequest,
+    shown: Shown,
 ) -> Result<proto::ConfigDiffReply, Status> {
-    let secrets = request.secrets;
     let is_file = |side: &Option<proto::ConfigSide>| {
         matches!(side, Some(proto::ConfigSide { what: Some(proto::config_side::What::Bundle(_)) }))
     };
@@ -104,9 +103,9 @@ pub(crate) async fn diff(
         return Ok(proto::ConfigDiffReply { missing, text: String::new() });
     }
     let compare = move || match are_files {
-        (true, false) => diff::unified(&as_pushed(old.0, &new.0), &new.0, secrets),
-        (false, true) => diff::unified(&old.0, &as_pushed(new.0, &old.0), secrets),
-        _ => diff::unified(&old.0, &new.0, secrets),
+        (true, false) => diff::unified(&as_pushed(old.0, &new.0), &new.0, shown),
+        (false, true) => diff::unified(&old.0, &as_pushed(new.0, &old.0), shown),
+        _ => diff::unified(&old.0, &new.0, shown),
     };
     let text = off_thread(compare).await?;
     Ok(proto::ConfigDiffReply { missing, text })

@@ -8,13 +8,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
+use axum::extract::State;
+use axum::routing::get;
 use convoy_base::clock::Timestamp;
 use convoy_base::descriptors::Consumer;
 use convoy_base::id::{GroupId, QueueName};
 use convoy_proto::admin::AcctReplica;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::QueueStats;
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -26,7 +29,7 @@ use super::process_metrics;
 use super::queue_ages::{self, QueueAges};
 use super::queue_states::{self, StateCache};
 use crate::cluster::machines::own_refusal;
-use crate::http::{HttpRequest, HttpResponse, Listener, PLAIN, Site, reply};
+use crate::http::{Listener, PLAIN, Site, reply};
 use crate::ports::{HealthPort, Ports};
 use crate::queues::modes::Modes;
 
@@ -79,29 +82,24 @@ impl Site for HealthSite {
     const NAME: &'static str = "health-listener";
     const CONSUMER: Consumer = Consumer::Health;
 
-    async fn answer(&self, asked: HttpRequest) -> HttpResponse {
-        if asked.method != Method::GET && asked.method != Method::HEAD {
-            return reply(
-                StatusCode::METHOD_NOT_ALLOWED,
-                PLAIN,
-                "only GET and HEAD are allowed\n".into(),
-            );
-        }
-        match asked.uri.path() {
-            "/health/live" => reply(StatusCode::OK, PLAIN, "live\n".into()),
-            "/health/ready" => match self.checked_readiness() {
-                Ok(()) => reply(StatusCode::OK, PLAIN, "ready\n".into()),
-                Err(reason) => {
-                    let text = format!("not ready: {reason}\n");
-                    reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, text)
-                }
-            },
-            "/metrics" => reply(StatusCode::OK, metrics::CONTENT_TYPE, self.page().await),
-            _ => {
-                let known = "not found; the paths are /health/live, /health/ready and /metrics\n";
-                reply(StatusCode::NOT_FOUND, PLAIN, known.into())
+    fn routes(self: Arc<Self>) -> Router {
+        let live = async || reply(StatusCode::OK, PLAIN, "live\n".into());
+        let ready = async |site: State<Arc<Self>>| match site.checked_readiness() {
+            Ok(()) => reply(StatusCode::OK, PLAIN, "ready\n".into()),
+            Err(why) => {
+                reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, format!("not ready: {why}\n"))
             }
-        }
+        };
+        let page = async |site: State<Arc<Self>>| {
+            reply(StatusCode::OK, metrics::CONTENT_TYPE, Box::pin(site.page()).await)
+        };
+        let known = "not found; the paths are /health/live, /health/ready and /metrics\n";
+        Router::new()
+            .route("/health/live", get(live))
+            .route("/health/ready", get(ready))
+            .route("/metrics", get(page))
+            .fallback(async move || reply(StatusCode::NOT_FOUND, PLAIN, known.into()))
+            .with_state(self)
     }
 }
 

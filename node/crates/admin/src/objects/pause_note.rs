@@ -26,5 +26,5 @@ pub(crate) fn note(
     }
     let since = ports.meta.now().as_millis();
     let until = if request.duration_ms == 0 { 0 } else { since + request.duration_ms };
-    Ok(PauseNote { author, reason, since, until })
+    Ok(PauseNote { author, reason, since, until, ..Default::default() })
 }

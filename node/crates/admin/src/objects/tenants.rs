@@ -184,11 +184,15 @@ pub(crate) async fn resume_delivery(ports: &Ports, name: &str) -> Result<SwitchR
     Ok(SwitchReply { changed, still_held_by, ..SwitchReply::default() })
 }
 
-/// Ends a tenant's pause unless its note has changed, and returns whether it did.
+/// Ends a tenant's pause or suspension unless its note has changed, and returns whether it did.
 pub(crate) async fn end_pause(ports: &Ports, pause: &Pause) -> Result<bool, Status> {
     let edit = |Entry { value: tenant, .. }: &mut Entry<Tenant>| {
-        if tenant.pause_note == pause.note {
-            (tenant.paused, tenant.pause_note) = (false, None);
+        let (is_set, note) = match pause.target() {
+            proto::PauseTarget::Tenant => (&mut tenant.paused, &mut tenant.pause_note),
+            _ => (&mut tenant.suspended, &mut tenant.suspension_note),
+        };
+        if *note == pause.note {
+            (*is_set, *note) = (false, None);
         }
         Ok(())
     };

@@ -189,7 +189,15 @@ pub(super) fn headline(
         (1.., Some(first)) if !is_effect(first) => format!("Needs attention: {}.", first.summary()),
         (1.., _) if has_lost_quorum(status) => format!("Quorum is lost: {which}."),
         (1.., _) if has_unowned => format!("{which}, and a floating address has no owner."),
-        (1.., _) => format!("{which}."),
+        (1.., _) => {
+            let verb = if uncounted(status).is_some() { "are taking" } else { "have taken" };
+            let margin = match status.can_lose_any {
+                0 if status.can_lose.is_empty() => " Another failure would stop the cluster.",
+                0 => " Another failure can stop the cluster.",
+                _ => "",
+            };
+            format!("{which}. The others {verb} over the mail, and nothing is lost.{margin}")
+        }
         (0, Some(first)) => {
             let statement = first.summary();
             match findings.iter().all(|one| one.is_advisory) {

@@ -29,6 +29,10 @@ pub(crate) struct Filter {
     pub tenant: Option<String>,
     /// The exact name of the SMTP user who submitted the mail.
     pub user: Option<String>,
+    /// The exact name of the API key with which the mail was submitted.
+    pub api_key: Option<String>,
+    /// Selects only mail without a tenant.
+    pub without_tenant: bool,
     /// Wildcard pattern for the job id.
     pub job_id: Option<String>,
     /// One job or transmission, by its exact id.
@@ -60,6 +64,8 @@ impl Filter {
             rcpt: given(&request.rcpt).map(bare),
             tenant: given(&request.tenant),
             user: given(&request.user),
+            api_key: given(&request.api_key),
+            without_tenant: request.without_tenant,
             job_id: given(&request.job_id),
             env_id: given(&request.env_id),
             older_than: (request.older_than_ms > 0)
@@ -69,12 +75,14 @@ impl Filter {
         })
     }
 
-    /// Whether the filter names a queue, job, tenant or user, as a command that changes mail must.
+    /// Whether the filter names a queue, job, tenant, user or key, as a command that changes mail must.
     pub(crate) const fn is_specific(&self) -> bool {
         self.queue.is_some()
             || self.job_id.is_some()
             || self.tenant.is_some()
             || self.user.is_some()
+            || self.api_key.is_some()
+            || self.without_tenant && self.exact.is_some()
     }
 
     /// The unfinished recipients of `stored` that match the filter.
@@ -104,6 +112,10 @@ impl Filter {
             && self.user.as_ref().is_none_or(|name| {
                 matches!(&envelope.origin, Origin::Smtp { user: Some(user), .. } if user == name)
             })
+            && self.api_key.as_ref().is_none_or(|name| {
+                matches!(&envelope.origin, Origin::Api { key: Some(key), .. } if key == name)
+            })
+            && !(self.without_tenant && envelope.tenant.is_some())
             && matches_if_set(self.job_id.as_deref(), envelope.job.as_deref().unwrap_or_default())
             && matches_if_set(self.env_id.as_deref(), envelope.envid.as_deref().unwrap_or_default())
             && self.exact.as_ref().is_none_or(|mail| mail.selects(envelope))

@@ -3,11 +3,13 @@
 use convoy_proto::admin as proto;
 
 /// The rows of a table that are shown, and the totals over all rows.
-pub(crate) struct Listed<R> {
-    pub(crate) rows: Vec<R>,
-    pub(crate) end: proto::ListEnd,
+pub struct Listed<R> {
+    /// The rows that are shown.
+    pub rows: Vec<R>,
+    /// The numbers of rows, and the nodes that are missing.
+    pub end: proto::ListEnd,
     /// The recipients in all rows, including those not shown.
-    pub(crate) recipients: u64,
+    pub recipients: u64,
 }
 
 impl Listed<proto::QueueRow> {

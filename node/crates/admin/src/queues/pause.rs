@@ -1,22 +1,26 @@
 //! The calls that pause and resume queues, jobs and tenants.
 
+pub(crate) mod end;
 pub(crate) mod expiry;
 pub(crate) mod list;
 
 use std::time::Duration;
 
 use convoy_proto::admin as proto;
-use convoy_proto::format::is_by_breaker;
 use convoy_proto::jobs::PauseJobRequest;
 use convoy_proto::jobs::jobs_client::JobsClient;
 use convoy_proto::objects::{Pause, PauseNote, PauseTarget, Tenant};
 use convoy_proto::pauses::PauseType;
+use convoy_state::legacy::Feature;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::pause::{
     MAX_PAUSE_RULES, MAX_TRIPPED_JOBS_OF_TENANT, PauseAction, PauseChange, PauseKind, PauseOutcome,
 };
 use convoy_state::meta::queue_pattern::{QueuePattern, jobs_overlap, matches};
 use tonic::Status;
+
+use super::job_sums::{self as sums, Grouping};
+use super::show;
 
 use super::names;
 use super::selection::Selection;
@@ -36,17 +40,24 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const APPLY_POLL: Duration = Duration::from_millis(5);
 
 /// Pauses the matching mail on all nodes, including mail that arrives later. `tenant` confines
-/// the pause of a job to that tenant.
+/// the pause of a job to that tenant, and with `is_exact` to one job.
 pub(crate) async fn pause(
     ports: &Ports,
     request: proto::PauseRequest,
-    tenant: Option<String>,
+    (tenant, is_exact): (Option<String>, bool),
     author: String,
 ) -> Result<proto::SwitchReply, Status> {
     if let Some(tenant) = &tenant {
         check_tenant_of_job(ports, tenant)?;
     }
-    let note = note(ports, &request, author)?;
+    let has_exact_names =
+        Feature::ExactJobPauses.is_enabled_at(ports.meta.cluster().borrow().level);
+    if is_exact && !has_exact_names && request.name.contains('*') {
+        let text = "until `mtactl cluster upgrade --finish`, the * would also pause other jobs";
+        return Err(Status::failed_precondition(text));
+    }
+    let note =
+        PauseNote { is_exact: is_exact && has_exact_names, ..note(ports, &request, author)? };
     let (kind, rule) = match request.target() {
         PauseTarget::Queue => {
             let pattern = names::queues(&request.name)?;
@@ -68,9 +79,40 @@ pub(crate) async fn pause(
         return Err(too_many(tenant.as_deref()));
     }
     let awaited = proto::PauseAwaitRequest { rule, is_job: kind == PauseKind::PausedJobs };
-    let unconfirmed = applied_everywhere(ports, &awaited, tenant.as_deref()).await;
+    let (unconfirmed, matches_nothing) = tokio::join!(
+        applied_everywhere(ports, &awaited, tenant.as_deref()),
+        Box::pin(matches_nothing(ports, &awaited, tenant.as_deref())),
+    );
     let changed = outcome == PauseOutcome::Changed;
-    Ok(proto::SwitchReply { changed, unconfirmed, ..proto::SwitchReply::default() })
+    Ok(proto::SwitchReply {
+        changed,
+        unconfirmed,
+        matches_nothing,
+        ..proto::SwitchReply::default()
+    })
+}
+
+/// Whether all nodes have answered in time, and none has mail that the rule pauses.
+async fn matches_nothing(
+    ports: &Ports,
+    paused: &proto::PauseAwaitRequest,
+    tenant: Option<&str>,
+) -> bool {
+    let search = async {
+        if paused.is_job {
+            let (all, missing) =
+                sums::sum(ports, Scope::Everywhere, Grouping::ByTenant(tenant)).await;
+            return missing.is_empty() && !all.iter().any(|job| matches(&paused.rule, &job.id));
+        }
+        let request = proto::QueuesRequest {
+            pattern: paused.rule.clone(),
+            max_items: 1,
+            ..Default::default()
+        };
+        let found = show::list_queues(ports, Scope::Everywhere, &request).await;
+        found.is_ok_and(|it| it.recipients == 0 && it.end.missing.is_empty())
+    };
+    tokio::time::timeout(APPLY_TIMEOUT, search).await.unwrap_or(false)
 }
 
 fn check_tenant_of_job(ports: &Ports, tenant: &str) -> Result<(), Status> {
@@ -232,15 +274,14 @@ async fn resume_tenant_job(
     id: &str,
 ) -> Result<proto::SwitchReply, Status> {
     let rules = ports.queue.pause_rules();
-    let is_tripped =
-        rules.get(PauseType::TenantJob, tenant, id).is_some_and(|it| it.is_by_breaker());
+    let is_tripped = rules.get(PauseType::TenantJob, tenant, id).is_some_and(|it| it.is_exact());
     let changed = end_tripped_job(ports, tenant, id).await?;
     if !changed && rules.list(PauseType::TenantJob, tenant).is_empty() {
         commit::check_tenant(ports, tenant)?;
     }
     let mut reply = proto::SwitchReply { changed, ..proto::SwitchReply::default() };
     let mut patterns = rules.pauses_of(&[PauseType::TenantJob], tenant);
-    patterns.retain(|it| it.name != id && !is_by_breaker(it));
+    patterns.retain(|it| it.name != id && !is_exact(it));
     let jobs = rules.names(PauseType::Job).into_iter();
     if is_tripped {
         // A sender has chosen this name, so it is no pattern.
@@ -250,6 +291,10 @@ async fn resume_tenant_job(
     }
     reply.still_held_by.extend(jobs.filter(|rule| jobs_overlap(rule, id)));
     end_covered(ports, patterns, id, reply).await
+}
+
+fn is_exact(pause: &Pause) -> bool {
+    pause.note.as_ref().is_some_and(PauseNote::names_one_job)
 }
 
 /// Ends those pauses of tenants' jobs that `pattern` covers, and adds the result to `reply`.
@@ -263,7 +308,7 @@ async fn end_covered(
         if matches(pattern, &pause.name) {
             let tenant = pause.tenant.unwrap_or_default();
             reply.changed |= end_tripped_job(ports, &tenant, &pause.name).await?;
-        } else if !is_by_breaker(&pause)
+        } else if !is_exact(&pause)
             && jobs_overlap(pattern, &pause.name)
             && !reply.still_held_by.contains(&pause.name)
         {

@@ -6,13 +6,16 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
+use axum::extract::State;
+use axum::routing::get;
 use convoy_state::meta::acme::is_token;
 use convoy_state::meta::model::Cluster;
-use hyper::{Method, StatusCode};
+use hyper::{StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::http::{HttpRequest, HttpResponse, Listener, PLAIN, Site, reply};
+use crate::http::{Listener, PLAIN, Site, reply};
 
 const PREFIX: &str = "/.well-known/acme-challenge/";
 /// How long a request waits for an unknown token. The CA can be faster than replication, and it
@@ -60,14 +63,13 @@ impl Site for Challenges {
     const MAX_PER_CLIENT: usize = 16;
     const KEEP_ALIVE: bool = false;
 
-    async fn answer(&self, asked: HttpRequest) -> HttpResponse {
-        if asked.method != Method::GET && asked.method != Method::HEAD {
-            let text = "only GET and HEAD are allowed\n".to_owned();
-            return reply(StatusCode::METHOD_NOT_ALLOWED, PLAIN, text);
-        }
-        match self.key_authorization(asked.uri.path()).await {
-            Some(text) => reply(StatusCode::OK, "application/octet-stream", text),
-            None => reply(StatusCode::NOT_FOUND, PLAIN, "no such ACME challenge\n".to_owned()),
-        }
+    fn routes(self: Arc<Self>) -> Router {
+        let answer =
+            async |site: State<Arc<Self>>, uri: Uri| match site.key_authorization(uri.path()).await
+            {
+                Some(text) => reply(StatusCode::OK, "application/octet-stream", text),
+                None => reply(StatusCode::NOT_FOUND, PLAIN, "no such ACME challenge\n".to_owned()),
+            };
+        Router::new().fallback_service(get(answer).with_state(self))
     }
 }

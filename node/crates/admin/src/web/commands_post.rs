@@ -18,17 +18,18 @@ use hyper::header::CONTENT_TYPE;
 use tokio::time::timeout;
 use tracing::{error, info};
 
+use super::api;
 use super::command::{Command, REQUIRED_ROLE};
 use super::form::CommandForm;
 use super::handler::Pages;
 use super::request::ResponseFormat;
-use super::request_headers::{FOREIGN_HOST, api_key, author, is_rebinding_safe};
+use super::request_headers::{
+    FOREIGN_HOST, HttpRequest, ProxyUser, api_key, author, is_rebinding_safe,
+};
 use super::responses::{media_type, on_blocking_pool, status_code};
 use super::show::{self, Replies, Show};
-use super::token_clients::ProxyUser;
-use super::{api, pages};
 use crate::actions::access_log::record_refusal;
-use crate::http::{HttpRequest, HttpResponse, reply};
+use crate::http::{HttpResponse, reply};
 use crate::rpc::redaction;
 
 /// How long the response waits for a command. The command keeps running after that.
@@ -86,7 +87,7 @@ impl Pages {
             Err(refusal) => refusal,
         };
         let text = match posted.form {
-            ResponseFormat::Html => pages::command_result(&server.host_name, &text),
+            ResponseFormat::Html => return (self.templates.result)(status, &text),
             form if status != StatusCode::OK => api::failure(form, &text),
             form => api::command_result(form, &text),
         };

@@ -15,20 +15,37 @@ use super::request::{MailFilter, PageRequest, QueueStateFilter, Topic};
 use crate::cluster::members;
 use crate::node::status;
 use crate::ports::Ports;
-use crate::queues::listed::Listed;
+pub use crate::queues::listed::Listed;
 use crate::queues::{jobs, recipients, show};
 use crate::rpc::fan_out::Scope;
 use crate::tls::{certificates, stats};
 
 /// Maximum number of rows in a table.
-pub(super) const MAX_ROWS: u32 = 1000;
+pub const MAX_ROWS: u32 = 1000;
 /// Number of recipients that `listqueue` shows without `maxitems`.
 const DEFAULT_RECIPIENTS: u32 = 100;
 /// How long a page may scan the store.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// What surrounds the data of a page.
+pub struct Frame<'a> {
+    /// The request.
+    pub ask: &'a PageRequest,
+    /// The name of this node.
+    pub host_name: &'a str,
+    /// Its number.
+    pub node: u64,
+    /// The current time.
+    pub now_ms: u64,
+    /// The number of nodes in the cluster.
+    pub nodes: usize,
+    /// The CSRF token for command forms, if the client may give commands.
+    pub token: Option<&'a str>,
+}
+
 /// The data for one page.
-pub(super) enum PageData {
+#[expect(missing_docs, reason = "the variants are named after their pages")]
+pub enum PageData {
     Status(Box<proto::StatusReply>),
     Queues(Listed<proto::QueueRow>),
     Domains(Listed<proto::DomainRow>),

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use axum::Router;
 use convoy_secret::lockout::Lockout;
 use tokio::sync::Semaphore;
 
-use super::console::{ConsolePort, MountedConsole};
-use super::port::WebPort;
-use super::rest_api::{MountedApi, RestPort};
+use super::port::{Templates, WebPort};
 use super::token_clients::TokenClients;
 use crate::ports::Ports;
 
@@ -31,14 +30,20 @@ pub struct Pages {
     /// The clients that have sent wrong API keys.
     pub(super) lockout: Lockout,
     pub(super) token_clients: Arc<TokenClients>,
-    pub(super) api: Option<MountedApi>,
-    pub(super) console: Option<MountedConsole>,
+    pub(super) routes: Router,
+    pub(super) templates: Templates,
 }
 
 impl Pages {
-    /// Creates the handler for the node behind `ports`.
+    /// Creates the handler for the node behind `ports`. `routes` are those of the REST API and the
+    /// console, which get a [`Client`](super::Client) with each request.
     #[must_use]
-    pub fn new(ports: Arc<Ports>, port: Arc<dyn WebPort>) -> Self {
+    pub fn new(
+        ports: Arc<Ports>,
+        port: Arc<dyn WebPort>,
+        routes: Router,
+        templates: Templates,
+    ) -> Self {
         let [render_permits, scan_permits, command_permits] =
             [MAX_CONCURRENT_RENDERS, MAX_CONCURRENT_RENDERS, MAX_CONCURRENT_COMMANDS]
                 .map(|most| Arc::new(Semaphore::new(most)));
@@ -52,22 +57,8 @@ impl Pages {
             command_permits,
             token,
             lockout: Lockout::default(),
-            api: None,
-            console: None,
+            routes,
+            templates,
         }
-    }
-
-    /// Also serves the REST API, below [`API_PREFIX`](super::rest_api::API_PREFIX).
-    #[must_use]
-    pub fn with_api(self, api: Arc<dyn RestPort>) -> Self {
-        let clients = Arc::clone(&self.token_clients);
-        Self { api: Some(MountedApi { api, clients }), ..self }
-    }
-
-    /// Also serves the console, below `/console`.
-    #[must_use]
-    pub fn with_console(self, console: Arc<dyn ConsolePort>) -> Self {
-        let clients = Arc::clone(&self.token_clients);
-        Self { console: Some(MountedConsole { console, clients }), ..self }
     }
 }

@@ -6,9 +6,9 @@ use convoy_secret::login::{self, FailureKind, Protocol};
 use hyper::StatusCode;
 
 use super::handler::Pages;
-use super::request_headers::api_key;
+use super::request_headers::{HttpRequest, api_key};
 use super::responses::{add_retry_after, redirect_to_https};
-use crate::http::{HttpRequest, HttpResponse, PLAIN, reply};
+use crate::http::{HttpResponse, PLAIN, reply};
 
 impl Pages {
     /// Removes the key from a remote request in plaintext, and from that of a client that is locked

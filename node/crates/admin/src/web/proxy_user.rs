@@ -2,29 +2,40 @@
 //!
 //! Such a user has only the role of its groups: neither the proxy's address nor a key adds to it.
 
-use std::net::IpAddr;
+use std::sync::Arc;
 
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use hyper::StatusCode;
 use hyper::header::HeaderValue;
-use hyper::{Request, StatusCode};
 use serde_json::json;
 
 use super::handler::Pages;
-use super::request_headers::{FOREIGN_HOST, is_rebinding_safe};
+use super::request_headers::{FOREIGN_HOST, ProxyUser, is_rebinding_safe};
 use super::responses::add_security_headers;
-use super::rest_api::is_api_path;
-use super::token_clients::ProxyUser;
+use super::token_clients::API_PREFIX;
 use crate::actions::access_log::record_refusal;
-use crate::http::{HttpResponse, PLAIN, reply};
+use crate::http::{Arrival, HttpResponse, PLAIN, reply};
+
+pub(super) async fn identify(
+    State(pages): State<Arc<Pages>>,
+    Extension(arrival): Extension<Arrival>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    match pages.add_proxy_user(&mut request, arrival) {
+        Some(refusal) => refusal.into_response(),
+        None => next.run(request).await,
+    }
+}
 
 impl Pages {
     /// Adds the [`ProxyUser`] to a request that has one. Returns a refusal if that user cannot be
     /// believed or has no role.
-    pub(super) fn add_proxy_user<B>(
-        &self,
-        request: &mut Request<B>,
-        socket: IpAddr,
-        encrypted: bool,
-    ) -> Option<HttpResponse> {
+    fn add_proxy_user(&self, request: &mut Request, arrival: Arrival) -> Option<HttpResponse> {
+        let Arrival { socket, encrypted, .. } = arrival;
         let config = self.port.config();
         let (web, headers) = (&config.server.web, request.headers());
         let proxy = Some(web.access.auth_proxy()).filter(|proxy| proxy.trusted.hold(socket))?;
@@ -55,7 +66,7 @@ impl Pages {
 
 /// A refusal in the format that the clients of `path` expect.
 fn refusal(path: &str, text: &str) -> HttpResponse {
-    if !is_api_path(path) {
+    if !path.starts_with(API_PREFIX) {
         return reply(StatusCode::FORBIDDEN, PLAIN, format!("{text}\n"));
     }
     let body = json!({"error": {"code": "permission_denied", "message": text}});

@@ -1,12 +1,12 @@
-//! Request routing: parses a path and its query string. Performs no I/O.
+//! Parses the path and the query string of a page of the web monitor. Performs no I/O.
 
-use std::fmt::Write as _;
+#![expect(missing_docs, reason = "most items are named after a page or a parameter")]
 
 use convoy_proto::admin::Sort;
 
 /// The pages of the web monitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Topic {
+pub enum Topic {
     Status,
     Queues,
     Queue,
@@ -23,7 +23,7 @@ pub(super) enum Topic {
 }
 
 impl Topic {
-    pub(super) const ALL: [Self; 12] = [
+    pub const ALL: [Self; 12] = [
         Self::Status,
         Self::Queues,
         Self::Queue,
@@ -39,7 +39,7 @@ impl Topic {
     ];
 
     /// The last segment of the page's path, which is PowerMTA's name wherever it has the same page.
-    pub(super) const fn path(self) -> &'static str {
+    pub const fn path(self) -> &'static str {
         match self {
             Self::Status => "status",
             Self::Queues => "queues",
@@ -73,14 +73,14 @@ impl Topic {
     }
 
     /// Whether the page reads all queued mail.
-    pub(super) const fn scans(self) -> bool {
+    pub const fn scans(self) -> bool {
         matches!(self, Self::Recipients | Self::Deletion)
     }
 }
 
 /// The format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ResponseFormat {
+pub enum ResponseFormat {
     Html,
     Xml,
     Json,
@@ -88,7 +88,7 @@ pub(super) enum ResponseFormat {
 
 /// A filter on the queues of a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum QueueStateFilter {
+pub enum QueueStateFilter {
     #[default]
     All,
     Errors,
@@ -98,10 +98,10 @@ pub(super) enum QueueStateFilter {
 }
 
 impl QueueStateFilter {
-    pub(super) const ALL: [Self; 5] =
+    pub const ALL: [Self; 5] =
         [Self::All, Self::Errors, Self::Backoff, Self::Paused, Self::Connected];
 
-    pub(super) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::All => "all",
             Self::Errors => "errors",
@@ -114,40 +114,55 @@ impl QueueStateFilter {
 
 /// A parsed, valid request for a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct PageRequest {
-    pub(super) topic: Topic,
-    pub(super) form: ResponseFormat,
+pub struct PageRequest {
+    pub topic: Topic,
+    pub form: ResponseFormat,
     /// Whether to cover all nodes instead of only this one.
-    pub(super) everywhere: bool,
-    pub(super) sort: Option<Sort>,
+    pub everywhere: bool,
+    pub sort: Option<Sort>,
     /// Maximum number of rows.
-    pub(super) most: Option<u32>,
+    pub most: Option<u32>,
     /// A `domain/vmta` pattern, in which `*` is a wildcard. Empty for all queues.
-    pub(super) queue: String,
-    pub(super) only: QueueStateFilter,
-    pub(super) mail: Box<MailFilter>,
+    pub queue: String,
+    pub only: QueueStateFilter,
+    pub mail: Box<MailFilter>,
 }
 
 /// The parameters of `jobDetail` and `listqueue` that select mail. An empty one selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct MailFilter {
-    pub(super) job_id: String,
-    pub(super) env_id: String,
-    pub(super) rcpt: String,
-    pub(super) orig: String,
+pub struct MailFilter {
+    pub job_id: String,
+    pub env_id: String,
+    pub rcpt: String,
+    pub orig: String,
 }
 
 impl PageRequest {
-    /// The sort order as a value of the `sort` parameter.
-    pub(super) fn sort_name(&self) -> Option<&'static str> {
-        match self.sort? {
-            Sort::Unspecified => None,
-            Sort::Name => Some("name"),
-            Sort::Recipients => Some("rcpt"),
-            Sort::Size => Some("size"),
-        }
+    /// A link to `topic` with these parameters, which keeps the choice of nodes.
+    #[must_use]
+    pub fn link(&self, topic: Topic, parameters: &[(&str, &str)]) -> String {
+        let nodes = [("nodes", if self.everywhere { "" } else { "this" })];
+        let given = nodes.iter().chain(parameters).filter(|(_, value)| !value.is_empty());
+        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
+        format!("{}{}{query}", topic.path(), if query.is_empty() { "" } else { "?" })
+    }
+
+    /// A link to this page with `more` in place of its own parameters of those names.
+    #[must_use]
+    pub fn again(&self, more: &[(&str, &str)]) -> String {
+        let MailFilter { job_id, env_id, rcpt, orig } = &*self.mail;
+        let sort = SORTS.iter().find(|it| Some(it.1) == self.sort).map_or("", |it| it.0);
+        let only = if self.only == QueueStateFilter::All { "" } else { self.only.name() };
+        let mail = [("jobid", &**job_id), ("envid", env_id), ("rcpt", rcpt), ("orig", orig)];
+        let mut own =
+            [&[("queue", &*self.queue), ("only", only), ("sort", sort)], &mail[..]].concat();
+        own.retain(|(name, _)| more.iter().all(|it| it.0 != *name));
+        self.link(self.topic, &[&own, more].concat())
     }
 }
+
+const SORTS: [(&str, Sort); 3] =
+    [("rcpt", Sort::Recipients), ("name", Sort::Name), ("size", Sort::Size)];
 
 /// The result of routing a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -228,11 +243,9 @@ fn parse_query(topic: Topic, form: ResponseFormat, query: &str) -> Route {
                 Ok(most) => ask.most = Some(most),
                 Err(_) => return Route::BadRequest("maxitems must be a number".to_owned()),
             },
-            "sort" => match value.as_str() {
-                "rcpt" => ask.sort = Some(Sort::Recipients),
-                "name" => ask.sort = Some(Sort::Name),
-                "size" => ask.sort = Some(Sort::Size),
-                _ => return Route::BadRequest("sort must be rcpt, name or size".to_owned()),
+            "sort" => match SORTS.iter().find(|it| it.0 == value) {
+                Some((_, sort)) => ask.sort = Some(*sort),
+                None => return Route::BadRequest("sort must be rcpt, name or size".to_owned()),
             },
             "only" => match QueueStateFilter::ALL.into_iter().find(|only| only.name() == value) {
                 Some(only) => ask.only = only,
@@ -258,54 +271,6 @@ fn parse_query(topic: Topic, form: ResponseFormat, query: &str) -> Route {
 /// Decodes the names and values of a query string or a form.
 pub(super) fn parameters(query: &str) -> impl Iterator<Item = (String, String)> {
     form_urlencoded::parse(query.as_bytes()).into_owned()
-}
-
-/// A relative link to a page of the monitor, with its parameters.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Link(String);
-
-impl Link {
-    /// A link to `topic` that keeps the current choice of nodes.
-    pub(super) fn to(topic: Topic, ask: &PageRequest) -> Self {
-        let link = Self(topic.path().to_owned());
-        if ask.everywhere { link } else { link.with("nodes", "this") }
-    }
-
-    /// A link to the current page that keeps its queue pattern and filter.
-    pub(super) fn again(ask: &PageRequest) -> Self {
-        let mut link = Self::to(ask.topic, ask);
-        let MailFilter { job_id, env_id, rcpt, orig } = &*ask.mail;
-        let mail = [("jobid", job_id), ("envid", env_id), ("rcpt", rcpt), ("orig", orig)];
-        for (name, value) in [("queue", &ask.queue)].into_iter().chain(mail) {
-            if !value.is_empty() {
-                link = link.with(name, value);
-            }
-        }
-        if ask.only != QueueStateFilter::All {
-            link = link.with("only", ask.only.name());
-        }
-        link
-    }
-
-    /// Appends a parameter, percent-encoding its value.
-    pub(super) fn with(mut self, name: &'static str, value: &str) -> Self {
-        self.0.push(if self.0.contains('?') { '&' } else { '?' });
-        self.0.push_str(name);
-        self.0.push('=');
-        for byte in value.bytes() {
-            if byte.is_ascii_alphanumeric() || b"-._~*/".contains(&byte) {
-                self.0.push(char::from(byte));
-            } else {
-                // Writing to a `String` cannot fail.
-                let _ = write!(self.0, "%{byte:02X}");
-            }
-        }
-        self
-    }
-
-    pub(super) fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
 #[cfg(test)]
@@ -386,13 +351,11 @@ mod tests {
 
     #[test]
     fn link_parameters_round_trip() {
-        for text in ["a.example/{default}", "<script>&\"'", "100% é+=#?", "%41", "\u{0}\n", ""] {
-            let link = Link::to(Topic::Queue, &asked(Topic::Status, ResponseFormat::Html));
-            let link = link.with("queue", text).with("x", "y");
-            let query = link.as_str().strip_prefix("queueDetail?").unwrap();
-            let found = parameters(query).collect::<Vec<_>>();
+        for text in ["a.example/{default}", "<script>&\"'", "100% é+=#?", "%41", "\u{0}\n"] {
+            let ask = asked(Topic::Status, ResponseFormat::Html);
+            let link = ask.link(Topic::Queue, &[("queue", text), ("x", "y")]);
+            let found = Vec::from_iter(parameters(link.strip_prefix("queueDetail?").unwrap()));
             assert_eq!(found, [("queue".into(), text.to_owned()), ("x".into(), "y".into())]);
-            assert!(link.as_str().is_ascii() && !link.as_str().contains(['<', '"', ' ']));
         }
         let odd: Vec<_> = parameters("%é%4%zz%").collect();
         assert_eq!(odd, [("%é%4%zz%".to_owned(), String::new())]);

@@ -8,26 +8,24 @@ use hyper::header::{
     CONTENT_SECURITY_POLICY, HOST, HeaderValue, LOCATION, REFERRER_POLICY, RETRY_AFTER,
     STRICT_TRANSPORT_SECURITY, X_CONTENT_TYPE_OPTIONS,
 };
-use hyper::{HeaderMap, StatusCode, Uri};
+use hyper::{HeaderMap, Response, StatusCode, Uri};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tonic::Code;
 use tracing::error;
 
-use super::html;
 use super::request::ResponseFormat;
 use crate::http::{HttpResponse, PLAIN, reply};
 
 /// Adds the headers that restrict what a browser does with a response.
-pub(super) fn add_security_headers(answer: &mut HttpResponse, web: &WebMonitor, encrypted: bool) {
+pub(super) fn add_security_headers<B>(answer: &mut Response<B>, web: &WebMonitor, encrypted: bool) {
     let headers = answer.headers_mut();
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     // URLs contain queue names, which must not leak to other sites.
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
-    if let Ok(policy) = HeaderValue::from_str(&html::POLICY) {
-        // The console has a policy of its own.
-        headers.entry(CONTENT_SECURITY_POLICY).or_insert(policy);
-    }
+    // The pages have a policy of their own.
+    let policy = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'");
+    headers.entry(CONTENT_SECURITY_POLICY).or_insert(policy);
     let age = format!("max-age={}", web.strict_transport_s);
     if encrypted
         && web.strict_transport_s > 0
@@ -93,7 +91,7 @@ pub(super) fn redirect(location: &str) -> HttpResponse {
 }
 
 /// Tells a client when its lockout ends, rounded up to a whole second.
-pub(super) fn add_retry_after(response: &mut HttpResponse, left: Duration) {
+pub(super) fn add_retry_after<B>(response: &mut Response<B>, left: Duration) {
     let seconds = left.as_secs().saturating_add(1);
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
 }

@@ -33,27 +33,31 @@ impl WebPort for Settings {
 }
 
 /// A REST API that describes each request, and refuses all tokens.
-struct Echo;
+async fn echo(
+    client: axum::Extension<Client>,
+    headers: HeaderMap,
+    body: bytes::Bytes,
+) -> HttpResponse {
+    let (status, text) = match (headers.contains_key("authorization"), client.has_failed_too_often)
+    {
+        (true, true) => (StatusCode::TOO_MANY_REQUESTS, "true".to_owned()),
+        (true, false) => (StatusCode::UNAUTHORIZED, "false".to_owned()),
+        _ => (StatusCode::OK, format!("{} {:?} {}", client.address, client.role, body.len())),
+    };
+    reply(status, PLAIN, text)
+}
 
-impl RestPort for Echo {
-    fn answer(
-        &self,
-        request: hyper::Request<hyper::body::Incoming>,
-        client: Client,
-    ) -> futures_util::future::BoxFuture<'_, HttpResponse> {
-        Box::pin(async move {
-            if request.headers().contains_key("authorization") {
-                let text = client.has_failed_too_often.to_string();
-                let status = match client.has_failed_too_often {
-                    true => StatusCode::TOO_MANY_REQUESTS,
-                    false => StatusCode::UNAUTHORIZED,
-                };
-                return reply(status, PLAIN, text);
-            }
-            let length = request.into_body().collect().await.unwrap().to_bytes().len();
-            reply(StatusCode::OK, PLAIN, format!("{} {:?} {length}", client.address, client.role))
-        })
-    }
+/// The monitor with [`echo`], and with pages that have only the CSRF token.
+fn pages(ports: Ports, config: Config) -> Pages {
+    let routes = ["/api/v1", "/api/v1/x"].into_iter();
+    let routes = routes.fold(Router::new(), |all, path| all.route(path, axum::routing::any(echo)));
+    let templates = Templates {
+        page: |_, frame| {
+            reply(StatusCode::OK, "text/html", format!("token={}", frame.token.unwrap_or("")))
+        },
+        result: |status, text| reply(status, "text/html", text.to_owned()),
+    };
+    Pages::new(Arc::new(ports), Arc::new(Settings(Arc::new(config))), routes, templates)
 }
 
 struct Site {
@@ -81,8 +85,7 @@ impl Site {
         let board = Arc::new(crate::testing::FakeMetaGroup::of(&store));
         let meta = Arc::new(crate::testing::MetaHandle { me: convoy_base::id::NodeId(1), board });
         let ports = Ports { queue: store.clone(), delivery, meta, ..ports(runtime) };
-        let pages = Pages::new(Arc::new(ports), Arc::new(Settings(Arc::new(config))));
-        let pages = pages.with_api(Arc::new(Echo));
+        let pages = pages(ports, config);
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         socket.set_nonblocking(true).unwrap();
         Self { web: Web::start(socket, &Arc::new(pages)).unwrap(), store }
@@ -176,7 +179,7 @@ async fn a_request_counts_against_the_tenant_of_a_valid_key() {
     let ports = ports(Arc::new(Runtime::new(config.clone())));
     let key = ApiKey { name: "k".to_owned(), tenant: "acme".to_owned(), ..ApiKey::default() };
     ports.cluster.cluster().directory.insert(key, token_hash(b"secret"));
-    let pages = Pages::new(Arc::new(ports), Arc::new(Settings(Arc::new(config))));
+    let pages = pages(ports, config);
     for (field, tenant) in [("Bearer secret", Some("acme")), ("Bearer wrong", None)] {
         let headers = HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_static(field))]);
         let expected = tenant.map(|name| Party::Tenant(name.into()));
@@ -219,6 +222,12 @@ async fn only_permitted_clients_can_read() {
 }
 
 #[tokio::test]
+async fn an_announced_length_over_the_limit_is_refused_before_the_body_arrives() {
+    let request = "POST /command HTTP/1.1\r\nContent-Length: 4097\r\n\r\n";
+    assert_eq!(Site::start("").exchange("127.0.0.1", request).await.status, 413);
+}
+
+#[tokio::test]
 async fn pages_allow_only_get_and_head() {
     let site = Site::start("http-access 127.0.0.1 admin\n");
     for method in ["POST", "PUT", "DELETE", "OPTIONS"] {
@@ -246,7 +255,6 @@ async fn every_page_is_served_with_security_headers() {
     ] {
         let reply = site.get(&format!("/ui/{path}")).await;
         assert_eq!(reply.status, 200, "{path}");
-        assert!(reply.body.starts_with("<!doctype html>"), "{path}: {}", reply.body);
         for header in ["default-src 'none'", "nosniff", "no-referrer", "no-store", "text/html"] {
             assert!(reply.head.contains(header), "{path}: no {header} in {}", reply.head);
         }
@@ -287,8 +295,6 @@ async fn the_api_returns_json_and_xml() {
 #[tokio::test]
 async fn a_hostile_queue_name_is_escaped() {
     let site = Site::start("http-access 127.0.0.1 monitor\n");
-    let page = site.get("/ui/queues?only=connected").await.body;
-    assert!(page.contains("&lt;b&gt;x/&quot;v</a>") && !page.contains("<b>"), "{page}");
     let text = site.get("/queues?format=xml&only=connected").await.body;
     assert!(text.contains("<name>&lt;b&gt;x/\"v</name>"), "{text}");
 }
@@ -301,7 +307,7 @@ fn the_log_shows_no_part_of_a_token() {
 
 /// Extracts the CSRF token, which a page has only for clients that may give commands.
 fn token(page: &str) -> Option<&str> {
-    page.split("name=\"CSRFToken\" value=\"").nth(1)?.split('"').next()
+    page.strip_prefix("token=")
 }
 
 #[tokio::test]
@@ -316,7 +322,7 @@ async fn commands_need_the_operator_role_and_a_token_or_key() {
     let page = site.get("/ui/queueDetail?queue=yahoo.com/vm1").await.body;
     let token = token(&page).filter(|token| !token.is_empty()).unwrap();
     let for_readers = site.ask("127.0.0.2", "GET", "/ui/queueDetail?queue=x", "").await.body;
-    assert!(!for_readers.contains("CSRFToken"), "{for_readers}");
+    assert_eq!(for_readers, "token=");
 
     let key = format!("X-API-Key: {KEY}\r\n");
     let (pause, with_token) = ("command=pause+queue+yahoo.com/vm1", format!("&CSRFToken={token}"));
@@ -375,7 +381,6 @@ async fn a_job_and_its_recipients_can_be_read() {
     }
     let text = site.get("/listqueue?format=xml&queue=*/vm1").await.body;
     assert!(text.contains("<rcpt>c@yahoo.com</rcpt>"), "{text}");
-    assert!(site.get("/ui/listqueue?jobid=job1").await.body.contains("b@gmail.com"));
     assert_eq!(site.get("/listqueue?format=xml&queue=a%20b").await.status, 400);
     assert_eq!(site.ask("127.0.0.2", "GET", "/listqueue?format=xml", "").await.status, 403);
 }

@@ -9,7 +9,12 @@ use super::*;
 pub(crate) fn connection(address: &str, role: Option<Role>) -> ConsoleConnection {
     let address = address.parse().unwrap();
     let client = Client { address, encrypted: false, role, has_failed_too_often: false };
-    ConsoleConnection { client, host_name: "mta.example".to_owned(), is_rebinding_safe: true }
+    ConsoleConnection {
+        client,
+        host_name: "mta.example".to_owned(),
+        is_rebinding_safe: true,
+        idle_time: None,
+    }
 }
 
 /// Stores a key whose token is its name.
@@ -36,7 +41,7 @@ fn a_session_has_the_role_of_its_key_until_the_key_is_revoked() {
     let visitor = access.identify(&cookie, &local, Idle::default()).unwrap();
     assert_eq!((visitor.name.as_str(), visitor.role), ("API key ann", Role::Operator));
     add_key(&access, "ann", Scope::Operator, true);
-    assert!(access.identify(&cookie, &local, Idle::default()).is_none());
+    assert_eq!(access.identify(&cookie, &local, Idle::default()).err(), Some(Login::SessionEnded));
 }
 
 #[test]
@@ -54,8 +59,8 @@ fn dns_rebinding_yields_no_role() {
     let (access, headers) = (Access::new(Directory::default()), HeaderMap::new());
     let safe = connection("192.0.2.1", Some(Role::Operator));
     let rebound = ConsoleConnection { is_rebinding_safe: false, ..safe.clone() };
-    let roles =
-        [safe, rebound].map(|it| access.identify(&headers, &it, Idle::default()).map(|it| it.role));
+    let roles = [safe, rebound]
+        .map(|it| access.identify(&headers, &it, Idle::default()).ok().map(|it| it.role));
     assert_eq!(roles, [Some(Role::Operator), None]);
 }
 

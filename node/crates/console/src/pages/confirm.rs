@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use askama::Template;
-use convoy_admin::calls::{Credentials, Jobs, Suppressions, Tenants};
+use convoy_admin::calls::{Credentials, Jobs, QueueStates, Tenants};
 use convoy_base::clock::Timestamp;
 use convoy_proto::admin::{Filter, ListRow, QueuesRequest};
+use convoy_proto::backlog::ListWavesRequest;
 use convoy_proto::format;
 use convoy_proto::jobs::ListJobsRequest;
-use convoy_proto::objects::{CheckSuppressionRequest, GetRequest};
+use convoy_proto::objects::GetRequest;
 use tonic::Status;
 
-use super::jobs;
+use super::suppression;
 use crate::calls::in_queue;
 use crate::context::Context;
 use crate::figures::Figure as _;
@@ -23,7 +24,7 @@ use crate::{assets, links};
 const COUNT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of queues whose counters are added up when counting takes too long.
 const MAX_QUEUES: u32 = 1000;
-const ALL_QUEUES: &str = "*/*";
+const DELETION: (&str, &str) = ("Delete mail", "delete");
 const DELETION_CONSEQUENCE: &str = "This cannot be undone. It applies to all nodes, and to the \
                                     mail that was queued when this page was opened. Mail that \
                                     arrived at about that time may be deleted without having been \
@@ -49,11 +50,30 @@ struct Question {
     button: String,
 }
 
+/// `back` is the page that follows, unless the link to the confirmation names its own.
+fn page(
+    context: &Context,
+    (section, back): (&'static str, String),
+    (title, action): (&'static str, &'static str),
+    question: Loaded<Question>,
+) -> Response {
+    let back = context.parameters.exact("back").map_or(back, |url| links::local(url).to_owned());
+    response::html(&ConfirmPage {
+        frame: Frame::new(context, section),
+        title,
+        action,
+        back,
+        question,
+    })
+}
+
+fn section(name: &'static str) -> (&'static str, String) {
+    (name, links::page(name, &[]))
+}
+
 pub(crate) async fn deletion(context: &Context) -> Response {
     let name = context.text("name");
-    let (frame, back) = (Frame::new(context, "queues"), links::queue(&name));
-    let question = count_queue(context, name).await;
-    response::html(&ConfirmPage { frame, title: "Delete mail", action: "delete", back, question })
+    page(context, ("queues", links::queue(&name)), DELETION, count_queue(context, name).await)
 }
 
 /// Counts with the filter of the deletion, because a name can also select mail in a shared queue.
@@ -79,7 +99,7 @@ async fn count_queue(context: &Context, name: String) -> Loaded<Question> {
         text: format!("Delete {amount} from {name}?"),
         consequence: DELETION_CONSEQUENCE,
         warnings,
-        fields: vec![("name", name), ("counted", counted.to_string())],
+        fields: vec![("queue", name), ("counted", counted.to_string())],
         button: format!("Delete {amount}"),
     })
 }
@@ -100,25 +120,19 @@ async fn from_counters(context: &Context, name: &str) -> Loaded<(String, Vec<Not
 }
 
 pub(crate) async fn job_deletion(context: &Context) -> Response {
-    let tenant = context.text("tenant");
-    let id = context.parameters.exact("job").unwrap_or_default().to_owned();
-    let (frame, back) = (Frame::new(context, "jobs"), links::to("jobs", "tenant", &tenant));
-    let question = count_job(context, tenant, id).await;
-    response::html(&ConfirmPage { frame, title: "Delete mail", action: "delete", back, question })
+    page(context, section("jobs"), DELETION, count_job(context).await)
 }
 
-async fn count_job(context: &Context, tenant: String, id: String) -> Loaded<Question> {
-    if !jobs::is_selectable(&tenant, &id) {
-        return Err(Status::invalid_argument("a tenant and a job without * are required").into());
-    }
+async fn count_job(context: &Context) -> Loaded<Question> {
+    let (tenant, id) = (context.text("tenant"), context.exact("name"));
     let counted = Timestamp::now().as_millis();
     let request = ListJobsRequest { tenant: Some(tenant.clone()), ..ListJobsRequest::default() };
     let reply = context.read(Jobs::list, request).await?;
-    // The filter of the deletion ignores case.
-    let selected = reply.jobs.iter().filter(|job| job.id.eq_ignore_ascii_case(&id));
-    let amount = selected.map(|job| job.recipients).sum::<u64>().of("recipient");
+    let job = reply.jobs.iter().find(|job| job.id == id && !id.is_empty());
+    let amount = job.ok_or_else(|| Status::not_found("the job has no queued mail"))?.recipients;
+    let (amount, owner) = (amount.of("recipient"), if tenant.is_empty() { "" } else { " of " });
     Ok(Question {
-        text: format!("Delete {amount} from the job {id} of {tenant}?"),
+        text: format!("Delete {amount} from the job {id}{owner}{tenant}?"),
         consequence: DELETION_CONSEQUENCE,
         warnings: Notice::of_missing(&reply.end.unwrap_or_default().missing),
         fields: vec![("tenant", tenant), ("job", id), ("counted", counted.to_string())],
@@ -127,58 +141,93 @@ async fn count_job(context: &Context, tenant: String, id: String) -> Loaded<Ques
 }
 
 pub(crate) async fn user_deletion(context: &Context) -> Response {
-    let (frame, back) = (Frame::new(context, "senders"), links::page("senders", &[]));
-    let question = count_user(context, context.text("name")).await;
-    // The action `delete` of an older node would ignore the user, and delete all mail.
-    let (title, action) = ("Delete mail", "delete-user-mail");
-    response::html(&ConfirmPage { frame, title, action, back, question })
+    let filter = Filter { user: context.exact("name"), ..Filter::default() };
+    page(context, section("senders"), DELETION, count_sender(context, filter, "user", "user").await)
 }
 
-async fn count_user(context: &Context, name: String) -> Loaded<Question> {
+pub(crate) async fn key_deletion(context: &Context) -> Response {
+    let filter = Filter { api_key: context.exact("name"), ..Filter::default() };
+    let question = count_sender(context, filter, "key", "API key").await;
+    page(context, section("credentials"), DELETION, question)
+}
+
+async fn count_sender(
+    context: &Context,
+    filter: Filter,
+    field: &'static str,
+    kind: &str,
+) -> Loaded<Question> {
+    let name = context.exact("name");
     if name.is_empty() {
-        return Err(Status::invalid_argument("a user is required").into());
+        return Err(Status::invalid_argument("a name is required").into());
     }
     let (counted, mut count) = (Timestamp::now().as_millis(), 0_u64);
-    let filter = Filter { user: name.clone(), ..in_queue(ALL_QUEUES) };
     let visit = |row: ListRow| count += u64::from(row.received_ms <= counted);
     let done = context.scan((filter, 0), COUNT_TIMEOUT, visit).await?;
     let is_exact = done.as_ref().is_some_and(|done| done.missing.is_empty());
     let amount = format!("{}{}", if is_exact { "" } else { "at least " }, count.of("recipient"));
-    let uncounted = "Counting took too long. All queued mail of the user is deleted.";
-    let warnings = match done {
-        Some(done) => Notice::of_missing(&done.missing),
-        None => vec![Notice::warning(uncounted)],
-    };
-    let queues = ALL_QUEUES.to_owned();
+    let uncounted = || vec![Notice::warning("Counting took too long. All its mail is deleted.")];
     Ok(Question {
-        text: format!("Delete {amount} of the user {name}?"),
+        text: format!("Delete {amount} of the {kind} {name}?"),
         consequence: DELETION_CONSEQUENCE,
-        warnings,
-        fields: vec![("name", queues), ("user", name.clone()), ("counted", counted.to_string())],
+        warnings: done.map_or_else(uncounted, |done| Notice::of_missing(&done.missing)),
+        fields: vec![(field, name), ("counted", counted.to_string())],
         button: format!("Delete {amount}"),
     })
 }
 
-pub(crate) async fn key_revocation(context: &Context) -> Response {
-    let (frame, back) = (Frame::new(context, "credentials"), links::page("credentials", &[]));
-    let name = context.text("name");
-    let found = context.read(Credentials::get_api_key, GetRequest { name: name.clone() }).await;
-    let question = found.map_err(Notice::from).map(|_| Question {
-        text: format!("Revoke the API key {name}?"),
-        consequence: "This cannot be undone. It does not stop the mail that is already queued.",
+fn revocation(kind: &str, name: String, consequence: &'static str) -> Question {
+    Question {
+        text: format!("Revoke the {kind} {name}?"),
+        consequence,
         warnings: Vec::new(),
         button: format!("Revoke {name}"),
         fields: vec![("name", name)],
+    }
+}
+
+pub(crate) async fn user_revocation(context: &Context) -> Response {
+    let name = context.exact("name");
+    let found = context.read(Credentials::get_user, GetRequest { name: name.clone() }).await;
+    let consequence = "It cannot log in until it is restored. This does not stop its queued mail.";
+    let question = found.map(|_| revocation("user", name, consequence)).map_err(Notice::from);
+    page(context, section("credentials"), ("Revoke user", "revoke-user"), question)
+}
+
+pub(crate) async fn key_revocation(context: &Context) -> Response {
+    let name = context.exact("name");
+    let found = context.read(Credentials::get_api_key, GetRequest { name: name.clone() }).await;
+    let consequence = "This cannot be undone. It does not stop the mail that is already queued.";
+    let question = found.map(|_| revocation("API key", name, consequence)).map_err(Notice::from);
+    page(context, section("credentials"), ("Revoke API key", "revoke-key"), question)
+}
+
+pub(crate) async fn hold(context: &Context) -> Response {
+    let name = context.text("name");
+    let all = context.read(QueueStates::list_waves, ListWavesRequest {}).await;
+    let question = all.and_then(|all| {
+        let hold = all.waves.iter().find(|it| it.id.to_string() == name);
+        let hold = hold.ok_or_else(|| Status::not_found("there is no such hold"))?;
+        Ok(Question {
+            text: format!("Confirm that the refusals of hold {name} are real?"),
+            consequence: "Its mail gets a last attempt. What is refused again bounces, and may be \
+                          suppressed. This cannot be undone.",
+            warnings: [hold.headline(), hold.reply.clone()].map(Notice::warning).into(),
+            button: "Confirm and bounce".to_owned(),
+            fields: vec![("name", name)],
+        })
     });
-    let (title, action) = ("Revoke API key", "revoke-key");
-    response::html(&ConfirmPage { frame, title, action, back, question })
+    page(
+        context,
+        section("queues"),
+        ("Confirm hold", "confirm-hold"),
+        question.map_err(Notice::from),
+    )
 }
 
 pub(crate) async fn suspension(context: &Context) -> Response {
-    let (frame, back) = (Frame::new(context, "tenants"), links::page("tenants", &[]));
     let question = count_tenant(context, context.text("name")).await;
-    let title = "Suspend tenant";
-    response::html(&ConfirmPage { frame, title, action: "suspend", back, question })
+    page(context, section("tenants"), ("Suspend tenant", "suspend"), question)
 }
 
 async fn count_tenant(context: &Context, name: String) -> Loaded<Question> {
@@ -197,17 +246,13 @@ async fn count_tenant(context: &Context, name: String) -> Loaded<Question> {
 }
 
 pub(crate) async fn removal(context: &Context) -> Response {
-    let (tenant, address) = (context.text("tenant"), context.text("address"));
-    let (frame, back) =
-        (Frame::new(context, "suppression"), links::to("suppression", "tenant", &tenant));
-    let question = count_entries(context, tenant, address).await;
-    let title = "Remove suppression";
-    response::html(&ConfirmPage { frame, title, action: "unsuppress", back, question })
+    let question = count_entries(context, context.text("tenant"), context.text("name")).await;
+    page(context, section("suppression"), ("Remove suppression", "unsuppress"), question)
 }
 
 async fn count_entries(context: &Context, tenant: String, address: String) -> Loaded<Question> {
-    let request = CheckSuppressionRequest { tenant: tenant.clone(), address: address.clone() };
-    let mut entries = context.read(Suppressions::check, request).await?.entries;
+    let all = suppression::of_address(context, tenant.clone(), address.clone()).await?;
+    let mut entries: Vec<_> = all.into_iter().map(|it| it.0).collect();
     let is_domain = address.starts_with('@') || address.starts_with("*@");
     let wider = entries.extract_if(.., |it| !is_domain && it.address.starts_with('@')).count();
     let domain_stays = (wider > 0).then_some("The whole domain of the address stays suppressed.");

@@ -1,10 +1,14 @@
 //! The SMTP users, including those of the configuration, and the API keys. No part of a password or
 //! token is shown.
 
+use std::collections::BTreeSet;
+
 use askama::Template;
-use convoy_admin::calls::Credentials;
+use convoy_admin::calls::{Admin, Credentials};
 use convoy_base::clock::Timestamp;
+use convoy_proto::admin::PausesRequest;
 use convoy_proto::objects::{ApiKey, ApiKeyPage, ListRequest, Scope, UserPage};
+use convoy_proto::pauses::stops_user;
 
 use crate::context::Context;
 use crate::figures::Figure as _;
@@ -21,6 +25,8 @@ struct CredentialsPage {
     frame: Frame,
     users: Loaded<UserPage>,
     keys: Loaded<ApiKeyPage>,
+    /// The users whose mail is paused.
+    paused: BTreeSet<String>,
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
@@ -29,12 +35,15 @@ pub(crate) async fn page(context: &Context) -> Response {
         page_size: PAGE_SIZE,
         ..ListRequest::default()
     };
-    let (users, keys) = tokio::join!(
+    let (pauses, users, keys) = tokio::join!(
+        context.read(Admin::pauses, PausesRequest {}),
         context.read(Credentials::list_users, request("users")),
         context.read(Credentials::list_api_keys, request("keys")),
     );
     let (users, keys) = (users.map_err(Notice::from), keys.map_err(Notice::from));
-    response::html(&CredentialsPage { frame: Frame::new(context, "credentials"), users, keys })
+    let paused = pauses.unwrap_or_default().pauses.into_iter().filter(stops_user);
+    let (frame, paused) = (Frame::new(context, "credentials"), paused.map(|it| it.name).collect());
+    response::html(&CredentialsPage { frame, users, keys, paused })
 }
 
 fn scopes(key: &ApiKey) -> String {

@@ -57,14 +57,9 @@ pub(crate) async fn page(context: &Context) -> Response {
     response::html(&JobsPage { frame: Frame::new(context, "jobs"), tenant, jobs, outcomes })
 }
 
-/// Whether a deletion can select this job without others. Its filter takes patterns, and cannot
-/// select mail without a tenant.
-pub(super) fn is_selectable(tenant: &str, id: &str) -> bool {
-    [tenant, id].iter().all(|name| !name.is_empty() && !name.contains('*'))
-}
-
 fn messages(job: &ListedJob) -> String {
-    links::page("messages", &[("tenant", job.tenant.as_str()), ("job", job.id.as_str())])
+    let none = if job.tenant.is_empty() { "tenant" } else { "" };
+    links::page("messages", &[("tenant", &job.tenant), ("job", &job.id), ("none", none)])
 }
 
 fn report(job: &ListedJob) -> String {
@@ -72,9 +67,4 @@ fn report(job: &ListedJob) -> String {
         "reports",
         &[("by", "job"), ("name", job.id.as_str()), ("tenant", job.tenant.as_str())],
     )
-}
-
-fn deletion(job: &ListedJob) -> Option<String> {
-    let parameters = [("tenant", job.tenant.as_str()), ("job", job.id.as_str())];
-    is_selectable(&job.tenant, &job.id).then(|| links::page("delete-job", &parameters))
 }

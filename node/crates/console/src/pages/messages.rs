@@ -84,8 +84,8 @@ pub(crate) async fn page(context: &Context) -> Response {
     let conditions: Vec<_> = conditions.into_iter().filter(|it| !it.value.is_empty()).collect();
     let from_ms = context.parameters.number("from").unwrap_or_default();
     let query = HistoryRequest {
-        rcpt: context.text("rcpt"),
-        sender: context.text("sender"),
+        rcpt: context.address("rcpt"),
+        sender: context.address("sender"),
         message_id: context.text("id"),
         job: context.text("job"),
         tenant: context.text("tenant"),

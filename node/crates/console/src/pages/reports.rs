@@ -21,8 +21,8 @@ use crate::response::{self, Response};
 use crate::{assets, links};
 
 /// The usual values of `since`, with their labels.
-pub(super) const SPANS: [(&str, &str); 4] =
-    [("1h", "Hour"), ("24h", "24 hours"), ("7d", "7 days"), ("30d", "30 days")];
+pub(super) const SPANS: [(&str, &str); 5] =
+    [("1h", "Hour"), ("today", "Today"), ("24h", "24 hours"), ("7d", "7 days"), ("30d", "30 days")];
 
 /// The parameter, the label and an example for each field of the form.
 const FIELDS: [(&str, &str, &str); 4] = [

@@ -46,7 +46,7 @@ struct SourcesPage<'a> {
     frame: Frame,
     since: &'a str,
     wanted: &'a str,
-    spans: [Choice; 4],
+    spans: [Choice; 5],
     notes: Vec<String>,
     warnings: Vec<Notice>,
     sources: Vec<Source>,
@@ -111,11 +111,15 @@ pub(crate) async fn page(context: &Context) -> Response {
     found.sort_by_key(|(address, _)| *address != wanted);
     let end = skipped.saturating_add(PAGE_SIZE);
     let shown = found.get(skipped..end.min(found.len())).unwrap_or_default();
-    let mut details = None;
+    let (mut details, mut unrecorded) = (None, Vec::new());
     if totals.is_some() && !shown.is_empty() {
         let addresses: Vec<&str> = shown.iter().map(|it| it.0).collect();
         let mut question = all.with("by", "provider,source").question();
         question.filters.push(labels::filter(Label::Source, &addresses));
+        for question in [all.with("by", "source").question(), question.clone()] {
+            let lines = Box::pin(table::unrecorded(context, question)).await;
+            unrecorded.extend(or_warn(lines, &mut warnings).unwrap_or_default());
+        }
         details = or_warn(Box::pin(ask(context, question)).await, &mut warnings);
     }
     let mut sources = Vec::new();
@@ -128,7 +132,9 @@ pub(crate) async fn page(context: &Context) -> Response {
             listing: facts.listing(),
             is_blocked: facts.is_blocked(),
             states: facts.states(&disabled.diversions, &warm_ups),
-            table: details.as_mut().map(|it| facts.table(address, &own, &mut it.lines)),
+            table: details
+                .as_mut()
+                .map(|it| facts.table(address, &own, &mut it.lines, &unrecorded)),
         });
     }
     let url = |since: &str, skip: &str| {
@@ -253,13 +259,19 @@ impl Facts<'_> {
     }
 
     /// Takes the lines of `address` out of those by provider and source.
-    fn table(&self, address: &str, selection: &Selection, lines: &mut Vec<Line>) -> Table {
+    fn table(
+        &self,
+        address: &str,
+        selection: &Selection,
+        lines: &mut Vec<Line>,
+        unrecorded: &[Line],
+    ) -> Table {
         let is_own =
             |line: &mut Line| line.values.last().and_then(Option::as_deref) == Some(address);
         let lines: Vec<Line> = lines.extract_if(.., is_own).collect();
         let idle = table::line(Vec::new(), Counts::default(), &[]);
         let total = self.total.unwrap_or(&idle);
-        Layout { selection, by: &[Label::Provider], total, max_rows: MAX_EACH }
+        Layout { selection, by: &[Label::Provider], total, unrecorded, max_rows: MAX_EACH }
             .table(&lines, |_| None)
     }
 }

@@ -1,11 +1,17 @@
 //! Builds the entries that show one recipient's history: its events, each reply with its cause, and
 //! the periods in which it waited.
 
-use convoy_admin::calls::{Deferrals, Lookups};
+use std::collections::{HashMap, HashSet};
+
+use convoy_admin::calls::{Admin, Deferrals, Lookups};
 use convoy_presentation::readings::{Readings, replies_in};
 use convoy_presentation::timeline_delays::{Delays, Step};
-use convoy_proto::admin::{HistoryEvent, HistoryEventKind, HistoryReply, Timeline};
+use convoy_proto::admin::{
+    HistoryEvent, HistoryEventKind, HistoryReply, MessageReply, MessageRequest, RecipientState,
+    Timeline,
+};
 use convoy_proto::delays::{Delay, DelayCause};
+use futures_util::future::join_all;
 
 use super::replies;
 use crate::context::Context;
@@ -15,6 +21,8 @@ use crate::context::Context;
 pub(super) struct Explanations {
     readings: Readings,
     delays: Delays,
+    /// The messages that are still queued, by id.
+    queued: HashMap<String, MessageReply>,
 }
 
 /// An event, a run of deferrals with the same reply, or a delay.
@@ -35,10 +43,27 @@ pub(super) async fn explain(context: &Context, history: Option<&HistoryReply>) -
     let read = |request| async move { context.read(Deferrals::read_replies, request).await.ok() };
     let readings = Readings::fetch(replies_in(timelines), read).await;
     let read = |request| async move { context.read(Lookups::delays, request).await.ok() };
-    Explanations { readings, delays: Delays::fetch(timelines, read).await }
+    let is_open = |it: &&Timeline| {
+        use HistoryEventKind::{Accepted, Deferred};
+        it.events.iter().all(|event| matches!(event.kind(), Accepted | Deferred))
+    };
+    let ids: HashSet<_> = timelines.iter().filter(is_open).map(|it| it.id.clone()).collect();
+    let find = async |id: String| {
+        let request = MessageRequest { id: id.clone(), in_files: false };
+        Some((id, context.read(Admin::message, request).await.ok()?))
+    };
+    let (delays, queued) =
+        tokio::join!(Delays::fetch(timelines, read), join_all(ids.into_iter().map(find)));
+    Explanations { readings, delays, queued: queued.into_iter().flatten().collect() }
 }
 
 impl Explanations {
+    /// The state of a recipient that is still queued.
+    pub(super) fn waiting(&self, timeline: &Timeline) -> Option<&RecipientState> {
+        let mut all = self.queued.get(&timeline.id)?.recipients.iter();
+        all.find(|it| !it.finished && it.rcpt.eq_ignore_ascii_case(&timeline.rcpt))
+    }
+
     /// The entries of a timeline, oldest first. A run of deferrals has the details of its last one.
     pub(super) fn entries<'a>(&'a self, timeline: &'a Timeline) -> Vec<Entry<'a>> {
         let mut entries: Vec<Entry<'a>> = Vec::new();

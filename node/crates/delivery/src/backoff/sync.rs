@@ -11,9 +11,11 @@ use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
 use convoy_config::{Config, DomainSettings};
+use convoy_proto::objects::{Action, ActionLog};
 use convoy_state::activity::EventKind;
 use convoy_state::api::{Inbox, Meta};
 use convoy_state::meta::model::Change;
+use convoy_state::meta::model::ChangeOutcome;
 use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarget, Throttles};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
@@ -90,6 +92,20 @@ async fn propose(modes: &BackoffState, meta: &dyn Meta) -> bool {
     let proposed = timeout(PROPOSAL_TIMEOUT, meta.change(Change::restrain(&batch))).await;
     let decided = matches!(proposed, Ok(Ok(_)));
     modes.pending.lock().proposal_done(&batch, decided, Timestamp::now());
+    // If nothing was taken, another node has come first.
+    let taken = batch.iter().filter(|_| matches!(proposed, Ok(Ok(ChangeOutcome::Number(1..)))));
+    for it in taken.filter(|it| it.word.holds) {
+        let Some(source) = it.subject.source else { continue };
+        let action = Action {
+            log: ActionLog::Automatic.into(),
+            node: meta.me().0,
+            author: "delivery".to_owned(),
+            command: format!("disable source {source} {}", it.subject.queues),
+            result: it.word.reason.clone(),
+            ..Action::default()
+        };
+        let _unlogged = timeout(PROPOSAL_TIMEOUT, meta.change(Change::add_action(action))).await;
+    }
     decided
 }
 

@@ -283,7 +283,7 @@ mod tests {
         for (origin, is_completed) in [
             (smtp(None), false),
             (smtp(Some("app".to_owned())), true),
-            (Origin::Api { client, local, tls: None }, true),
+            (Origin::Api { client, local, tls: None, key: None }, true),
         ] {
             let (envelope, now) = (envelope("n@a.example", origin), Timestamp(0));
             let settings = config.queue("x.example", DEFAULT_VMTA);

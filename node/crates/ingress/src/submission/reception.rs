@@ -31,6 +31,7 @@ pub(crate) struct Reception<'a> {
     /// The tenant of the client's user or API key. Without one, the source's `default-tenant`
     /// applies.
     pub(crate) tenant: Option<&'a str>,
+    pub(crate) api_key: Option<&'a str>,
     pub(crate) round_robin: &'a PoolRoundRobin,
     /// The MX cache, used to group domains with common MX hosts into shared (rollup) queues.
     pub(crate) mx_cache: Option<&'a MxCache>,

@@ -76,6 +76,7 @@ impl Case {
         incoming: Incoming,
     ) -> Result<Submission, Reply> {
         let reception = Reception {
+            api_key: None,
             tenants: &Tenants::default(),
             tenant: None,
             config: &self.config,

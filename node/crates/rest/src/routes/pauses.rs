@@ -99,7 +99,8 @@ async fn add_pause(caller: Caller, Input(body): Input<NewPause>) -> Result<Json<
     let duration_ms = body.duration_seconds.map_or(0, |it| it.get().saturating_mul(1000));
     let target = match (body.kind, body.tenant) {
         (PauseKind::Job, Some(tenant)) => {
-            let request = PauseJobRequest { tenant, id: name, reason, duration_ms };
+            let request =
+                PauseJobRequest { tenant, id: name, reason, duration_ms, is_exact: false };
             return switched(caller.call(Jobs::pause, request).await?);
         }
         (_, Some(_)) => return Err(Error::invalid("only the pause of a job can have a `tenant`")),

@@ -275,7 +275,7 @@ impl From<proto::JobRow> for Job {
 }
 
 impl From<ListedJob> for Job {
-    fn from(ListedJob { tenant, id, recipients, bytes, paused }: ListedJob) -> Self {
+    fn from(ListedJob { tenant, id, recipients, bytes, paused, .. }: ListedJob) -> Self {
         Self { id, tenant: Some(tenant), recipients, bytes, paused }
     }
 }

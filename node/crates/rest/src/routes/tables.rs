@@ -113,6 +113,6 @@ pub(super) struct Switched {
 
 pub(super) fn switched(reply: proto::SwitchReply) -> crate::error::Result<Json<Switched>> {
     convoy_admin::incomplete::check_switch(&reply)?;
-    let proto::SwitchReply { changed, still_held_by, unconfirmed, shared_queues } = reply;
+    let proto::SwitchReply { changed, still_held_by, unconfirmed, shared_queues, .. } = reply;
     Ok(Json(Switched { changed, still_held_by, unconfirmed: each(unconfirmed), shared_queues }))
 }

@@ -53,7 +53,7 @@ struct User {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     password: Option<String>,
-    /// Present after a creation if the configuration does not let the user send, and says why.
+    /// Present after a creation or a restoration if the user cannot send yet, and says why.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     warning: Option<String>,

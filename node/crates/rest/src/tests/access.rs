@@ -148,7 +148,7 @@ async fn the_listener_learns_which_key_is_revoked_or_has_expired() {
     for (name, is_revoked) in [("revoked", Some(true)), ("expired", Some(false)), ("other", None)] {
         let bearer = format!("Bearer {name}");
         let asked = request("GET /status", &[("authorization", bearer.as_str())]);
-        let response = site.api.respond(asked, LOCAL).await;
+        let response = site.respond(asked, LOCAL).await;
         let expected = is_revoked.map(|is_revoked| LapsedKey { name: name.to_owned(), is_revoked });
         assert_eq!(response.extensions().get::<LapsedKey>(), expected.as_ref());
     }

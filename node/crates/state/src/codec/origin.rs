@@ -40,15 +40,15 @@ pub(super) fn origin(origin: &Origin) -> Option<proto::SmtpOrigin> {
             local: ip(*local),
             user: user.clone(),
             tls: tls.as_ref().map(tls_info),
-            picked_up: false,
-            by_http: false,
+            ..proto::SmtpOrigin::default()
         }),
-        Origin::Api { client, local, tls } => Some(proto::SmtpOrigin {
+        Origin::Api { client, local, tls, key } => Some(proto::SmtpOrigin {
             helo: format!("[{}]", received::literal(*client)),
             client: ip(*client),
             local: ip(*local),
             tls: tls.as_ref().map(tls_info),
             by_http: true,
+            api_key: key.clone().unwrap_or_default(),
             ..proto::SmtpOrigin::default()
         }),
     }
@@ -65,7 +65,12 @@ pub(super) fn read_origin(smtp: proto::SmtpOrigin) -> Result<Origin> {
     let (client, local) = (read_ip(&smtp.client)?, read_ip(&smtp.local)?);
     let tls = smtp.tls.map(|tls| TlsInfo { protocol: tls.protocol, cipher: tls.cipher });
     if smtp.by_http {
-        return Ok(Origin::Api { client, local, tls });
+        return Ok(Origin::Api {
+            client,
+            local,
+            tls,
+            key: Some(smtp.api_key).filter(|it| !it.is_empty()),
+        });
     }
     Ok(Origin::Smtp { helo: smtp.helo, client, local, user: smtp.user, tls })
 }

@@ -62,6 +62,8 @@ pub enum Feature {
     PoolRouting,
     /// The origin of a version of the shared configuration.
     PushOrigins,
+    /// An operator's pause of exactly one job.
+    ExactJobPauses,
     /// The reason of a recipient's last outcome as a type, and the count of its limited deferrals.
     Reasons,
     /// The secrets for the tokens in unsubscribe links and `X-Convoy-Ref`.
@@ -167,7 +169,7 @@ impl Feature {
             | Self::LargeConfigurations
             | Self::OutcomeLimits
             | Self::Reasons => 6,
-            Self::PushOrigins => 7,
+            Self::PushOrigins | Self::ExactJobPauses => 7,
         }
     }
 

@@ -120,7 +120,13 @@ fn push_bounded<T>(list: &mut Vec<T>, item: T) {
 #[must_use]
 pub fn pause_of(trip: &BreakerTrip) -> Pause {
     let reason = format!("rule {}: {}", trip.rule, trip.evidence);
-    let note = PauseNote { author: BREAKER_AUTHOR.to_owned(), reason, since: trip.at, until: 0 };
+    let note = PauseNote {
+        author: BREAKER_AUTHOR.to_owned(),
+        reason,
+        since: trip.at,
+        until: 0,
+        ..Default::default()
+    };
     if !trip.job.is_empty() {
         return PauseType::TenantJob.pause(&trip.tenant, &trip.job, Some(note));
     }

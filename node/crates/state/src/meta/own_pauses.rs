@@ -121,7 +121,7 @@ mod tests {
         ] {
             let mut mail = envelope(1, &["a@example.org"]);
             (mail.tenant, mail.job) = (Some(tenant.to_owned()), Some(job.to_owned()));
-            mail.origin = Origin::Api { client: here, local: here, tls: None };
+            mail.origin = Origin::Api { client: here, local: here, tls: None, key: None };
             mail.id = MessageId(id);
             assert_eq!(PauseMatcher::new(&rules).holds(&mail), is_held, "{tenant} {job} {id}");
         }

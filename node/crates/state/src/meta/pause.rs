@@ -50,6 +50,12 @@ pub struct Rule {
 }
 
 impl Rule {
+    /// Whether the name of a tenant's job is no pattern.
+    #[must_use]
+    pub fn is_exact(&self) -> bool {
+        self.note.as_ref().is_some_and(PauseNote::names_one_job)
+    }
+
     /// Whether a circuit breaker has set this pause.
     #[must_use]
     pub fn is_by_breaker(&self) -> bool {
@@ -197,7 +203,7 @@ impl PauseRules {
         let rules = self.list(TenantJob, tenant);
         match position(TenantJob, rules, job) {
             Ok(index) => rules.get(index),
-            Err(_) => rules.iter().find(|rule| !rule.is_by_breaker() && matches(&rule.name, job)),
+            Err(_) => rules.iter().find(|rule| !rule.is_exact() && matches(&rule.name, job)),
         }
     }
 
@@ -228,9 +234,11 @@ impl PauseRules {
     }
 
     /// Adds a rule. If it exists and `may_renew` is set, it gets a note that supersedes its own. An
-    /// operator's pause of a tenant's job also replaces a circuit breaker's, but never the reverse.
+    /// operator's pause of a tenant's job also replaces a circuit breaker's, and a pattern replaces
+    /// an exact name, but never the reverse.
     pub(crate) fn add(&mut self, kind: PauseType, pause: Pause, may_renew: bool) -> PauseOutcome {
         let (tenant, name) = key(kind, &pause);
+        let is_exact = pause.note.as_ref().is_some_and(|note| note.is_exact);
         let is_change = match (self.get(kind, tenant, &name), kind) {
             (None, TenantJob) if name.is_empty() => false,
             (None, _) if !self.has_room(kind, tenant) => return PauseOutcome::TooMany,
@@ -239,6 +247,7 @@ impl PauseRules {
             (Some(_), OwnJob | OwnTransmission) => false,
             (Some(_), TenantJob) if is_by_breaker(&pause) => false,
             (Some(old), TenantJob) if old.is_by_breaker() => true,
+            (Some(old), TenantJob) if old.is_exact() != is_exact => old.is_exact(),
             (Some(old), _) => pause.note.iter().any(|new| supersedes(new, old.note.as_ref())),
         };
         if !is_change {

@@ -112,7 +112,9 @@ pub(crate) async fn restore(ports: &Ports, request: NameRequest) -> Result<UserR
     if is_configured(ports, &request.name) {
         changed |= stops::end(ports, PauseType::RevokedUser, &request.name).await?;
     }
-    Ok(UserReply { changed, ..get(ports, &request.name)? })
+    let is_paused = ports.queue.pause_rules().get(PauseType::User, "", &request.name).is_some();
+    let warning = if is_paused { "its mail is still paused".to_owned() } else { String::new() };
+    Ok(UserReply { changed, warning, ..get(ports, &request.name)? })
 }
 
 /// Changes the stored user, unless there is only a configured one. Returns whether it did.

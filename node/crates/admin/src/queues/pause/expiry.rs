@@ -8,15 +8,13 @@ use convoy_base::id::GroupId;
 use convoy_base::retry::Retry;
 use convoy_proto::format;
 use convoy_proto::format::pause_kind;
-use convoy_proto::objects::{ActionLog, Pause, PauseTarget};
-use convoy_state::meta::model::{Change, ChangeOutcome};
+use convoy_proto::objects::{ActionLog, Pause};
 use tonic::Status;
 
+use super::end::end;
 use super::list;
 use crate::actions;
-use crate::objects::tenants;
 use crate::ports::Ports;
-use crate::rpc::reply::not_recorded;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The author of these changes in the action log.
@@ -46,13 +44,4 @@ async fn end_expired(ports: &Arc<Ports>) -> Result<(), Status> {
         }
     }
     Ok(())
-}
-
-/// Ends a pause, unless an operator has ended or prolonged it meanwhile.
-async fn end(ports: &Ports, pause: &Pause) -> Result<bool, Status> {
-    if pause.target() == PauseTarget::Tenant {
-        return tenants::end_pause(ports, pause).await;
-    }
-    let outcome = ports.meta.change(Change::end_pause(pause.clone())).await;
-    Ok(outcome.map_err(not_recorded)? == ChangeOutcome::Number(1))
 }

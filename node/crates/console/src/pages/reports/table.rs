@@ -1,6 +1,7 @@
-//! Turns the lines of a report into a table whose figures link to their messages. Performs no I/O.
+//! Turns the lines of a report into a table whose figures link to their messages.
 
-use convoy_presentation::outcome_report::Line;
+use convoy_base::clock::Timestamp;
+use convoy_presentation::outcome_report::{Line, Question};
 use convoy_proto::format;
 use convoy_proto::labels::{
     self, ACCEPTED, DEFERRED, DELETED, DELIVERED, OUTCOMES, POSTPONED, SUPPRESSED,
@@ -8,9 +9,11 @@ use convoy_proto::labels::{
 use convoy_proto::lookups::{Counts, Outcome, OutcomeGroup};
 use convoy_proto::outcomes::Label;
 use convoy_state::statistics::reports::description;
+use tonic::Status;
 
 use super::rates::RATES;
 use super::selection::Selection;
+use crate::context::Context;
 use crate::figures::Figure as _;
 
 /// The heading of each of [`OUTCOMES`].
@@ -62,7 +65,22 @@ pub(in crate::pages) struct Layout<'a> {
     pub(in crate::pages) by: &'a [Label],
     /// An outcome has a column if it occurs here.
     pub(in crate::pages) total: &'a Line,
+    /// The same lines for only the attempts that have no accounting record; see [`unrecorded`].
+    pub(in crate::pages) unrecorded: &'a [Line],
     pub(in crate::pages) max_rows: usize,
+}
+
+/// The lines and the total of a report for only the attempts that have no accounting record.
+pub(in crate::pages) async fn unrecorded(
+    context: &Context,
+    mut question: Question,
+) -> Result<Vec<Line>, Status> {
+    question.filters.push(labels::filter(Label::Attempted, &[labels::INCONCLUSIVE]));
+    let question = Question { times: false, max_items: 0, ..question };
+    let plan = question.plan(Timestamp::now().as_millis()).map_err(Status::invalid_argument)?;
+    let (reply, previous) = context.outcomes(&plan).await?;
+    let answer = plan.answer(&reply, previous.as_ref());
+    Ok([answer.lines, vec![answer.total]].concat())
 }
 
 impl Layout<'_> {
@@ -115,8 +133,11 @@ impl Layout<'_> {
         // A failed connection has no tenant, job or sender, and so is in a row without deliveries.
         let is_remainder = line.counts.delivered == 0
             && line.values.first().is_some_and(|it| it.as_deref() == Some(""));
+        let apart = self.unrecorded(line);
+        let without = |at: usize, of: usize| if OUTCOMES[at] == DEFERRED { apart[of] } else { 0 };
         let count = |at: usize| {
-            let (outcome, value) = (OUTCOMES[at], labels::numbers(&line.counts)[at]);
+            let outcome = OUTCOMES[at];
+            let value = labels::numbers(&line.counts)[at].saturating_sub(without(at, 0));
             let has_share = has_shares
                 && value.min(finished) > 0
                 && ![ACCEPTED, DEFERRED, POSTPONED, SUPPRESSED, DELETED].contains(&outcome);
@@ -126,7 +147,7 @@ impl Layout<'_> {
                 None => has_share.then(|| format!("{}%", format::percent(value, finished))),
             };
             let before = line.previous.map(|it| {
-                let count = labels::numbers(&it)[at];
+                let count = labels::numbers(&it)[at].saturating_sub(without(at, 1));
                 let share = rate.and_then(|rate| rate.text(&it)).filter(|_| count > 0);
                 let share = share.map(|text| format!(" ({text})")).unwrap_or_default();
                 format!("was {}{share}", count.grouped())
@@ -155,7 +176,28 @@ impl Layout<'_> {
         };
         let counts = (0..OUTCOMES.len()).filter(|at| occurs(self.total, *at)).map(count);
         let times = (0..TIME_HEADINGS.len()).filter(|_| self.total.times_ms.is_some()).map(time);
-        counts.chain(times).collect()
+        let report = own.filter(|_| apart[0] > 0).map(|own| {
+            own.clone().only(Label::Attempted, labels::INCONCLUSIVE).with("by", "reply").url()
+        });
+        let unrecorded = (self.unrecorded(self.total) != [0, 0]).then(|| Cell {
+            label: "Attempts without a record",
+            text: apart[0].grouped(),
+            url: report.unwrap_or_default(),
+            remarks: line.previous.iter().map(|_| format!("was {}", apart[1].grouped())).collect(),
+            is_zero: apart == [0, 0],
+            is_high: false,
+        });
+        counts.chain(unrecorded).chain(times).collect()
+    }
+
+    /// The attempts of a line that have no record, in its period and in the previous one.
+    fn unrecorded(&self, line: &Line) -> [u64; 2] {
+        let is_same = |it: &&Line| {
+            it.values == line.values
+                && (line.cells.is_empty() && !it.values.is_empty() || it.cells == line.cells)
+        };
+        let found = self.unrecorded.iter().find(is_same);
+        found.map_or([0, 0], |it| [it.counts.deferred, it.previous.unwrap_or_default().deferred])
     }
 }
 
@@ -255,7 +297,8 @@ mod tests {
         let total =
             Line { times_ms: Some([250, 1500, 90_000]), previous: Some(counts), ..job(None) };
         let (selection, by) = (Selection::default().with("by", "job"), [Label::Job, Label::Tenant]);
-        let layout = Layout { selection: &selection, by: &by, total: &total, max_rows: 3 };
+        let layout =
+            Layout { selection: &selection, by: &by, total: &total, unrecorded: &[], max_rows: 3 };
         let Table { rows, omitted, .. } = layout.table(&lines, |_| None);
 
         let texts: Vec<_> = rows[0].cells.iter().map(|cell| cell.text.as_str()).collect();

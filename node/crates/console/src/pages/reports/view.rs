@@ -54,8 +54,9 @@ pub(super) async fn load(context: &Context, selection: &Selection) -> Result<Rep
     let plan = question.plan(now_ms).map_err(Status::invalid_argument)?.with_checked_names();
     let since_ms = plan.request.bounds_ms.first().copied().unwrap_or_default();
     let unit = own_unit.unwrap_or_else(|| unit_for(now_ms.saturating_sub(since_ms)));
-    let (replies, timed, chart, rates, causes, queued) = tokio::join!(
-        Box::pin(read(context, &plan)),
+    let (unrecorded, replies, timed, chart, rates, causes, queued) = tokio::join!(
+        Box::pin(table::unrecorded(context, selection.question())),
+        Box::pin(context.outcomes(&plan)),
         Box::pin(load_times(context, Question { max_items, ..selection.question() }, now_ms)),
         Box::pin(load_chart(context, chart_question(selection, since_ms, unit), now_ms)),
         Box::pin(load_rates(context, over_time(selection, since_ms, unit), now_ms)),
@@ -79,7 +80,9 @@ pub(super) async fn load(context: &Context, selection: &Selection) -> Result<Rep
         answer.lines.sort_by_key(|line| Reverse(line.since_ms));
     }
     let max_rows = if own_unit.is_some() { MAX_ROWS_OVER_TIME } else { MAX_GROUPS as usize };
-    let layout = Layout { selection, by: &answer.labels, total: &answer.total, max_rows };
+    let unrecorded = &unrecorded.map_err(|status| warnings.push(status.into())).unwrap_or_default();
+    let layout =
+        Layout { selection, by: &answer.labels, total: &answer.total, unrecorded, max_rows };
     let time = |line: &Line| own_unit.map(|_| line.cells.first().cloned().unwrap_or_default());
     let groups = layout.table(&answer.lines, time);
     let [since, until] =
@@ -175,16 +178,6 @@ pub(super) fn title(selection: &Selection, unit: &str) -> String {
     format!("{} by {unit}", only.map_or("Outcomes", |at| HEADINGS[at]))
 }
 
-/// The replies for the range and for the one before it.
-async fn read(
-    context: &Context,
-    plan: &Plan,
-) -> Result<(OutcomesReply, Option<OutcomesReply>), Status> {
-    let reply = context.read(Lookups::outcomes, plan.request.clone()).await?;
-    let Some(request) = plan.previous.clone() else { return Ok((reply, None)) };
-    Ok((reply, Some(context.read(Lookups::outcomes, request).await?)))
-}
-
 fn over_time(selection: &Selection, since_ms: u64, unit: &str) -> Question {
     let mut question = selection.question();
     question.by.retain(|name| name != unit);
@@ -211,7 +204,7 @@ async fn load_chart(
     if let Some(previous) = &mut plan.previous {
         previous.by.clear();
     }
-    let (reply, previous) = read(context, &plan).await?;
+    let (reply, previous) = context.outcomes(&plan).await?;
     let chart = stacked(&plan.request, &reply, &previous.unwrap_or_default());
     Ok(chart.map(|chart| chart.json(true, |ms| plan.time(ms, TIME_FORMAT))))
 }
@@ -272,7 +265,11 @@ async fn load_causes(
     let lines: Vec<_> =
         reply.groups.iter().map(|it| table::line_of(it, &reply.bounds_ms)).collect();
     let total = table::line_of(&reply.total.unwrap_or_default(), &reply.bounds_ms);
-    let layout = Layout { selection, by: &by, total: &total, max_rows: MAX_GROUPS as usize };
+    let question =
+        Question { compare: false, ..selection.with("by", "category,status").question() };
+    let (unrecorded, max_rows) =
+        (&table::unrecorded(context, question).await?, MAX_GROUPS as usize);
+    let layout = Layout { selection, by: &by, total: &total, unrecorded, max_rows };
     Ok(layout.table(&lines, |_| None))
 }
 

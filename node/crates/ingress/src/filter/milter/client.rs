@@ -78,7 +78,7 @@ impl<'a> Client<'a> {
                 ..base
             },
             // Milters take mail without a user for inbound mail, but this client has shown a key.
-            Origin::Api { client, local, tls } => Self {
+            Origin::Api { client, local, tls, .. } => Self {
                 address: *client,
                 local: *local,
                 user: message.envelope.tenant.as_deref().or(Some(message.source)),

@@ -251,7 +251,7 @@ fn only_a_client_with_credentials_has_an_auth_type() {
     };
     let here = [192, 0, 2, 1].into();
     let tls = TlsInfo { protocol: "TLSv1.3".to_owned(), cipher: "TLS_AES_128_GCM_SHA256".into() };
-    let api = Origin::Api { client: here, local: here, tls: Some(tls) };
+    let api = Origin::Api { client: here, local: here, tls: Some(tls), key: None };
     for (origin, session, expected) in [
         (
             smtp(Some("app")),

@@ -69,6 +69,7 @@ fn accept_with(tenants: &Tenants, config: &Config, recipients: &[&str], text: &s
     let (mx_cache, entrance, findings) = (None, SubmitChannel::Smtp, None);
     let rounds = &rounds;
     Reception {
+        api_key: None,
         tenants,
         tenant: None,
         config,

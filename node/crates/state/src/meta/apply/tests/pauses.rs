@@ -7,7 +7,13 @@ use super::*;
 use crate::meta::queue_pattern::PauseMatcher;
 
 fn pause(name: &str, author: &str, reason: &str, until: u64) -> Pause {
-    let note = PauseNote { author: author.into(), reason: reason.into(), since: 1, until };
+    let note = PauseNote {
+        author: author.into(),
+        reason: reason.into(),
+        since: 1,
+        until,
+        ..Default::default()
+    };
     PauseKind::PausedQueues.pause(name.into(), Some(note))
 }
 
