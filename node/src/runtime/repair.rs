@@ -33,6 +33,15 @@ pub(crate) fn store_dir(spool: &Path) -> PathBuf {
     spool.join("store")
 }
 
+/// Whether the spool has a store. The store's directory may itself be a new file system.
+pub(crate) fn has_store(spool: &Path) -> bool {
+    match fs::read_dir(store_dir(spool)) {
+        Ok(entries) => entries.flatten().any(|entry| entry.file_name() != "lost+found"),
+        // Opening the store reports any other error.
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}
+
 /// The nodes from which the store can be rebuilt. Empty if this node has the only copy of any
 /// group.
 pub(crate) fn peers(spool: &Path, credentials: &Credentials) -> Addresses {

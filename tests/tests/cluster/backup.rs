@@ -188,6 +188,7 @@ async fn the_shown_configuration_can_be_pushed_from_another_directory() -> Resul
     let settings = node.mtactl(&["show", "settings", "x.example"]).await?;
     let is_limit = |line: &str| line.split_whitespace().take(2).eq(["max-smtp-out", "7"]);
     ensure!(settings.lines().any(is_limit), "{settings}");
-    assert_eq!(node.mtactl(&["config", "show", "--secrets"]).await?, shown);
+    let expected = shown.replace("Based on version 1", "Based on version 2");
+    assert_eq!(node.mtactl(&["config", "show", "--secrets"]).await?, expected);
     Ok(())
 }

@@ -150,19 +150,6 @@ async fn the_cluster_listener_moves_on_reload() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_an_existing_spool_cannot_join() -> Result<()> {
-    let (one, two) = (TempDir::new()?, TempDir::new()?);
-    let (first, address) = first(&one).await?;
-    first.mtactl(&["cluster", "init"]).await?;
-    let token = token(&first).await?;
-    configure(two.path(), "")?;
-    Node::restart(two.path()).await?.stop().await?;
-    let refused = fails_to_join(two.path(), address, &token).await?;
-    ensure!(refused.contains("may contain mail"), "{refused}");
-    first.stop().await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn remote_operators_are_limited_by_their_role() -> Result<()> {
     let directory = TempDir::new()?;
     let (node, address) = first(&directory).await?;

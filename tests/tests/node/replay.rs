@@ -134,7 +134,7 @@ async fn a_completed_line_matches_its_unknown_replies_and_no_others() -> Result<
 
 /// The indented code block of the guide that begins with `start`.
 fn block(start: &str) -> Result<&'static str> {
-    let mut blocks = GUIDE.split("```\n").skip(1).step_by(2);
+    let mut blocks = GUIDE.split("```").skip(1).step_by(2).filter_map(|it| it.strip_prefix('\n'));
     blocks.find(|text| text.trim_start().starts_with(start)).context("no such block")
 }
 

@@ -47,7 +47,7 @@ const POLL: Duration = Duration::from_millis(20);
 /// Step 1, if the spool has a store. This function blocks.
 pub(super) fn save_state(config: &Config, credentials: &Arc<Credentials>) -> Result<()> {
     let spool = &config.server.spool;
-    if !super::lost_spool::has_store(spool) {
+    if !repair::has_store(spool) {
         return Ok(());
     }
     let (store, directory) = (repair::store_dir(spool), spool.join(DIRECTORY));
@@ -119,7 +119,7 @@ pub(crate) fn set_aside(spool: &Path, credentials: &Credentials) -> Result<()> {
     }
     let is_admitted = credentials.card().is_some_and(|card| !card.founder && !card.started);
     let move_all = || -> io::Result<()> {
-        if !(is_admitted && directory.join(STATE).exists() && super::lost_spool::has_store(spool)) {
+        if !(is_admitted && directory.join(STATE).exists() && repair::has_store(spool)) {
             return fs::remove_dir_all(&directory);
         }
         let mut present = MOVED.into_iter().filter(|name| spool.join(name).exists());

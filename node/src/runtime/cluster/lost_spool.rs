@@ -72,7 +72,7 @@ impl SpoolGuard {
     ///
     /// Fails if a member has lost its spool and is not about to join again.
     pub(crate) fn inspect(&self, credentials: &Credentials, joins: bool) -> Result<Spool> {
-        if has_store(&self.spool) {
+        if repair::has_store(&self.spool) {
             return Ok(Spool::Usable);
         }
         if let Some(card) = credentials.card() {
@@ -187,15 +187,6 @@ impl SpoolGuard {
     }
 }
 
-/// Whether the spool has a store. The store's directory may itself be a new file system.
-pub(super) fn has_store(spool: &Path) -> bool {
-    match fs::read_dir(repair::store_dir(spool)) {
-        Ok(entries) => entries.flatten().any(|entry| entry.file_name() != "lost+found"),
-        // Opening the store reports any other error.
-        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
-    }
-}
-
 /// Fails with advice if a lost spool may be why the configuration in `path` was rejected: it can
 /// refer to shared settings, which were in the spool, or name a mount point that is not writable.
 pub(crate) fn explain_rejection(path: &Path) -> Result<()> {
@@ -227,7 +218,7 @@ pub fn forget_cluster(path: &Path) -> Result<bool> {
     let server = &opening.local.server;
     let SpoolGuard { spool, markers, .. } = SpoolGuard::new(path, server)?;
     ensure!(
-        !has_store(&spool) && Credentials::open(&spool)?.card().is_none(),
+        !repair::has_store(&spool) && Credentials::open(&spool)?.card().is_none(),
         "{} holds the queue or the identity of a node and may contain mail: remove the node from \
          its cluster, stop it, and empty the spool first",
         spool.display()

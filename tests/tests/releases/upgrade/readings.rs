@@ -39,7 +39,9 @@ pub(super) fn load() -> Result<(Vec<Reading>, Vec<String>)> {
     for line in std::fs::read_to_string(path)?.lines() {
         match line.split_once(' ') {
             _ if line.is_empty() || line.starts_with('#') => {}
-            Some(("changes", commands)) => changes.extend(commands.split(", ").map(str::to_owned)),
+            Some(("changes" | "adds", commands)) => {
+                changes.extend(commands.split(", ").map(str::to_owned));
+            }
             Some(("reads", line)) => {
                 readings.push(Reading { line: line.to_owned(), checks: Vec::new() });
             }

@@ -9,10 +9,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use convoy_admin::Ports;
 use convoy_admin::backup::service::Service;
+use convoy_base::id::GroupId;
 use convoy_proto::backup::Backup;
 use convoy_proto::objects::SuppressionPage;
 use convoy_proto::sections::{MAX_MAIL_BYTES, Reader};
-use convoy_state::api::DeliverySource;
+use convoy_state::api::DeliverySource as _;
 use convoy_state::{codec, durable};
 use convoy_store::Queue;
 use prost::Message as _;
@@ -137,15 +138,8 @@ impl Import {
         let import = |rows: Vec<Vec<u8>>| async move {
             let rows: Vec<_> =
                 rows.iter().map(|it| codec::read_record(it)).collect::<Result<_, _>>()?;
-            // A new member leads a partition only after some time.
-            loop {
-                if let Some((group, _)) = DeliverySource::led(&*self.queue).first()
-                    && self.queue.commit_records(*group, rows.clone()).await.is_ok()
-                {
-                    return Ok(());
-                }
-                tokio::time::sleep(RETRY).await;
-            }
+            let committing = self.queue.commit_records(GroupId::partition(0), rows);
+            committing.await.context("its accounting records are not stored")
         };
         self.sections((ROWS, BATCH), import).await
     }
