@@ -148,7 +148,11 @@ async fn top_shows_providers_in_trouble_a_dead_node_and_a_lost_quorum() -> Resul
         has_leaders && overview["queuedRecipients"] == 31
     })
     .await?;
-    assert_eq!(overview["headline"], "1 of 3 nodes is down (n3).");
+    assert_eq!(
+        overview["headline"],
+        "1 of 3 nodes is down (n3). The others have taken over the mail, and nothing is lost. \
+         Another failure would stop the cluster."
+    );
     assert_eq!(overview["finding"][1]["text"], "the cluster can lose no node");
     assert_eq!(overview["node"][2]["state"], "down");
     assert_eq!(overview["missing"], json!([overview["node"][2]["name"]]));

@@ -209,7 +209,7 @@ async fn actions_outlive_the_node_that_received_them() -> Result<()> {
         "apikey create shop --scope send: done",
         "delete --queue 'a.test/*': 3 recipient(s) deleted",
         "delete --queue 'a.test/*': started",
-        "pause queue 'a.test/*': done",
+        "pause queue 'a.test/*': done; No queued mail matches this name.",
     ];
     let logged = eventually("the last action on another node", async || {
         let reply = cluster.json(1, &["show", "actions", "--maxitems", "5"]).await.ok()?;

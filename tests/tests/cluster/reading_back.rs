@@ -272,7 +272,7 @@ async fn two_tenants_jobs_with_one_id_are_listed_paused_and_deleted_separately()
     let narrow = site.node.mtactl(&words("resume job welcome --tenant acme")).await.err();
     let narrow = narrow.context("the wider pause was ignored")?.to_string();
     ensure!(narrow.contains("mtactl resume job --tenant acme 'Welcom*'"), "{narrow}");
-    let page = "delete-job?tenant=beta&job=welcome";
+    let page = "delete-job?tenant=beta&name=welcome";
     site.post_form(page, &["csrf", "counted", "tenant", "job"], "delete", "dsn=no").await?;
     is_listed(&["acme 1 true"]).await?;
 

@@ -82,7 +82,7 @@ async fn the_monitor_serves_the_same_data_as_mtactl() -> Result<()> {
     let detail = found["detail"].as_str().unwrap_or_default();
     ensure!(detail.contains("<script>alert(1)</script> later"), "{detail}");
     let policy = found["policy"].as_str().unwrap_or_default();
-    ensure!(policy.starts_with("default-src 'none'; style-src 'sha256-"), "{policy}");
+    ensure!(policy.starts_with("default-src 'none'; script-src 'self'"), "{policy}");
     assert_eq!(found["page"], "<!doctype html>");
     let line = "web monitor: 127.0.0.2 GET /ui/status 403";
     eventually("the log", async || node.log().contains(line).then_some(())).await?;

@@ -8,6 +8,7 @@ use crate::overview::node;
 use crate::ports::NodeSnapshot;
 use crate::testing::node_figures;
 
+const TAKEN_OVER: &str = "The others have taken over the mail, and nothing is lost.";
 const NO_MAJORITY: (Kind, &str) = (Kind::NoMajority, "any words");
 
 fn report(id: u64, refusing: Option<RefusalReason>) -> OverviewReply {
@@ -74,7 +75,7 @@ fn the_level_and_headline_name_the_worst_problem() {
         ("uuu", 1, &[quoting], Warning, "Needs attention: the log of p0 does not commit."),
         ("uuu", 0, &[no_leader], Critical, "Needs attention: no leader yet for p0."),
         ("uus", 0, &[], Warning, starting),
-        ("uuuux", 1, &[], Critical, "1 of 5 nodes is down (n5)."),
+        ("uuuux", 1, &[], Critical, &*format!("1 of 5 nodes is down (n5). {TAKEN_OVER}")),
         ("uxx", 0, &[NO_MAJORITY], Critical, "Quorum is lost: 2 of 3 nodes are down (n2 n3)."),
     ] {
         let found = judge(nodes, can_lose, warnings);
@@ -133,7 +134,7 @@ fn an_address_without_an_owner_is_in_the_headline() {
             Kind::AddressUnowned,
             "1 of 3 nodes is down (n3), and a floating address has no owner.",
         ),
-        ("uux", Kind::AddressMoving, "1 of 3 nodes is down (n3)."),
+        ("uux", Kind::AddressMoving, &*format!("1 of 3 nodes is down (n3). {TAKEN_OVER}")),
     ] {
         let of_addresses = vec![kind.of("192.0.2.1", "the problem")];
         let found = judge_with_addresses(nodes, 1, &[], of_addresses);
