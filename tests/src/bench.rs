@@ -35,6 +35,7 @@ pub mod serial;
 pub mod slow_disk;
 pub mod source;
 pub mod statistics;
+mod submission;
 pub mod systems;
 pub mod target;
 mod tenant_keys;

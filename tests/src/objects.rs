@@ -12,6 +12,7 @@ use convoy_proto::objects::credentials_client::CredentialsClient;
 use convoy_proto::objects::signing_keys_client::SigningKeysClient;
 use convoy_proto::objects::suppressions_client::SuppressionsClient;
 use convoy_proto::objects::tenants_client::TenantsClient;
+use convoy_proto::submission::submission_client::SubmissionClient;
 use tonic::transport::{Channel, Endpoint};
 
 /// A connection to a node's admin socket.
@@ -19,6 +20,12 @@ use tonic::transport::{Channel, Endpoint};
 pub struct Objects(Channel);
 
 impl Objects {
+    /// The client of the service `Submission`.
+    #[must_use]
+    pub fn submission(&self) -> SubmissionClient<Channel> {
+        SubmissionClient::new(self.0.clone())
+    }
+
     /// Connects to the node whose files are in `directory`. Each call may take `timeout`.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! The benchmark of fair shares: one tenant takes all that it can of a node, and the mail of the
 //! other tenants is compared with the same mail on the quiet node.
 
-mod clients;
+pub(super) mod clients;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -45,7 +45,7 @@ const HEAD_START: Duration = Duration::from_secs(1);
 /// The addresses that the scenario needs besides those of every run.
 pub(super) struct Endpoints {
     /// The node's listener for transmissions.
-    api: SocketAddr,
+    pub(super) api: SocketAddr,
     /// The server of the dead domains. The kernel accepts its connections, and nothing greets them.
     silent: TcpListener,
 }

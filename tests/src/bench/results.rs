@@ -156,6 +156,16 @@ pub enum Metric {
     QuietP99,
     /// The first of these as a multiple of the second.
     P99OverQuiet,
+    /// The CPU time of a message by mail merge, as a multiple of that by SMTP.
+    MergeCost,
+    /// The CPU time of a message by HTTP with one recipient, as a multiple of that by SMTP.
+    HttpCost,
+    /// The CPU time of a message by HTTP with a template, as a multiple of that by SMTP.
+    TemplateCost,
+    /// The CPU time of a message by gRPC, as a multiple of that by SMTP.
+    GrpcCost,
+    /// The CPU time of a message by a pickup file, as a multiple of that by SMTP.
+    PickupCost,
     /// The seconds until half of a campaign has arrived.
     ArrivedP50,
     /// The same for 90 %.
@@ -315,6 +325,11 @@ impl Metric {
         Self::TotalP99,
         Self::QuietP99,
         Self::P99OverQuiet,
+        Self::MergeCost,
+        Self::HttpCost,
+        Self::TemplateCost,
+        Self::GrpcCost,
+        Self::PickupCost,
         Self::ArrivedP50,
         Self::ArrivedP90,
         Self::ArrivedP99,
@@ -399,6 +414,11 @@ impl Metric {
             Self::TotalP99 => ("total_ms_p99", "total p99 ms", 1),
             Self::QuietP99 => ("quiet_total_ms_p99", "when quiet", 1),
             Self::P99OverQuiet => ("total_p99_to_quiet", "x quiet", 2),
+            Self::MergeCost => ("merge_to_smtp", "merge", 2),
+            Self::HttpCost => ("http_to_smtp", "HTTP", 2),
+            Self::TemplateCost => ("template_to_smtp", "template", 2),
+            Self::GrpcCost => ("grpc_to_smtp", "gRPC", 2),
+            Self::PickupCost => ("pickup_to_smtp", "pickup", 2),
             Self::ArrivedP50 => ("arrived_s_p50", "arrived p50 s", 0),
             Self::ArrivedP90 => ("arrived_s_p90", "p90", 0),
             Self::ArrivedP99 => ("arrived_s_p99", "p99", 0),

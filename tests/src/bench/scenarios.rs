@@ -22,6 +22,7 @@ use super::reports::reports;
 use super::results::{Metric, Sample};
 use super::scaling::{fan_out, rate_limit};
 use super::source::Amount;
+use super::submission;
 use super::systems::System;
 use super::target::Behaviour;
 use super::testbed::{Bench, Testbed};
@@ -102,6 +103,8 @@ pub enum Method {
     HistoryLookup,
     /// Searches for single recipients in a backlog.
     QueueLookup,
+    /// The cost of each way of submission, compared with SMTP.
+    Submission,
     /// Reports on a month of generated outcomes.
     Reports,
     /// Arrival times in a model of the Internet, for all systems at the same time.
@@ -135,6 +138,7 @@ impl Method {
             | Self::HistoryCost
             | Self::HistoryLookup
             | Self::QueueLookup
+            | Self::Submission
             | Self::Reports
             | Self::Internet => None,
         }
@@ -161,6 +165,7 @@ impl Method {
             Self::HistoryCost => lookups::history_cost(stage, workload).await,
             Self::HistoryLookup => lookups::delivered(stage, workload).await,
             Self::QueueLookup => lookups::queued(stage, workload).await,
+            Self::Submission => Box::pin(submission::ways(stage, workload)).await,
             Self::Reports => Box::pin(reports(stage, workload)).await,
             Self::Domains => domains(stage, workload).await,
             Self::Distance => distance(stage, workload).await,
@@ -307,6 +312,7 @@ pub fn scenarios() -> Vec<Scenario> {
         noise_scenarios,
         history_scenarios,
         report_scenarios,
+        submission_scenarios,
         backlog_scenarios,
     ];
     groups.into_iter().flat_map(|group| group()).collect()
@@ -584,6 +590,31 @@ fn history_scenarios() -> Vec<Scenario> {
         one(Method::HistoryLookup, "history-10m", "ten million messages", ten_million(1)),
         one(Method::QueueLookup, "list-10m", "ten million queued recipients", ten_million(100)),
     ]
+}
+
+fn submission_scenarios() -> Vec<Scenario> {
+    let one = |(name, about, sizes, count)| {
+        let (amount, lines) = (Amount::Messages(count), submission::LINES);
+        // The noisy tenant's configuration has the listener for HTTP.
+        let workload =
+            Workload { sizes, amount, lines, has_noisy_tenant: true, ..default_workload() };
+        let scenario = Scenario::new(name, about, workload);
+        Scenario { method: Method::Submission, systems: &[System::Convoy], ..scenario }
+    };
+    Vec::from(
+        [
+            ("submission-2k", "2 KiB by each way of submission", vec![2 * KIB], 3000),
+            ("submission-60k", "60 KiB by each way of submission", vec![60 * KIB], 1000),
+            ("submission-2m", "2 MiB by each way of submission", vec![2048 * KIB], 80),
+            (
+                "submission-file",
+                "20 KiB and a file of 1 MiB, likewise",
+                vec![20 * KIB, 1024 * KIB],
+                80,
+            ),
+        ]
+        .map(one),
+    )
 }
 
 fn report_scenarios() -> Vec<Scenario> {

@@ -48,6 +48,15 @@ fn accept_latency_includes_the_fsync_delay() -> Result<()> {
 }
 
 #[test]
+fn every_way_of_submission_is_compared_with_smtp() -> Result<()> {
+    let figures = figures("--only submission-file --messages 8")?;
+    for way in ["merge", "http", "template", "grpc", "pickup"] {
+        ensure!(figures[format!("{way}_to_smtp")]["median"].is_number(), "{way}: {figures}");
+    }
+    Ok(())
+}
+
+#[test]
 fn deferred_mail_is_delivered_within_the_run() -> Result<()> {
     figures("--only deferrals --system convoy --messages 100").map(drop)
 }

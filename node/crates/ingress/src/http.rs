@@ -9,6 +9,7 @@ mod address_list;
 mod annotations;
 mod attachments;
 mod authorize;
+mod common_text;
 mod credential;
 mod data;
 mod field_tokens;

@@ -8,7 +8,6 @@ mod scan;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
@@ -35,7 +34,7 @@ use crate::replies::{busy, commit_timeout_reply, refusal};
 use crate::submission::dedup::{CommitState, DedupEntry, Fingerprint, MergeHasher, message_id};
 use crate::submission::sharing::merged_body;
 use crate::submission::{
-    ConnectionInfo, Reception, RequestOptions, SubmitChannel, attach_annotation,
+    ConnectionInfo, Personalised, Reception, RequestOptions, SubmitChannel, attach_annotation,
 };
 use crate::tenants::{self, Demand, Reservation};
 
@@ -233,9 +232,9 @@ impl Merge<'_> {
         for (number, personal) in self.batch.recipients.iter().enumerate() {
             let reception = self.reception(number);
             let mut header = self.batch.header(personal, &self.terms);
-            if let Some(personaliser) = &self.passage.request.personaliser {
-                Arc::clone(personaliser).personalise(self.turn(), number, &mut header).await?;
-                plan.sizes[number] = (header.body.len() - HEADROOM_BYTES) as u64;
+            if let Some(personaliser) = self.passage.request.personaliser.clone() {
+                let building = personaliser.personalise(self.turn(), (number, false), &mut header);
+                plan.sizes[number] = building.await?.size_bytes;
             }
             reception.check(&header)?;
             if reception.needs_separate_copy(header) {
@@ -272,7 +271,7 @@ impl Merge<'_> {
             let copy = number.checked_sub(self.batch.recipients.len());
             let recipient = copy.map_or(number, |copy| plan.copies[copy]);
             let mut header = self.batch.header(&self.batch.recipients[recipient], &self.terms);
-            self.personalise(recipient, &mut header).await?;
+            self.personalise((recipient, false), &mut header).await?;
             header.choices.is_copy = copy.is_some();
             volumes[number] = self.reception(number).measure(header, plan.sizes[number])?;
             pacer.count(plan.sizes[number]).await;
@@ -392,15 +391,19 @@ impl Merge<'_> {
             None => (self.batch.message(personal, &self.terms, size_bytes), Vec::new()),
         };
         incoming.choices.is_copy = copy.is_some();
-        self.personalise(recipient, &mut incoming).await?;
-        Ok((incoming, copied))
+        let personalised = self.personalise((recipient, true), &mut incoming).await?;
+        Ok((incoming, personalised.map_or(copied, |it| it.copied)))
     }
 
     /// Renders a recipient's message, if the merge is a request with templates.
-    async fn personalise(&self, recipient: usize, incoming: &mut Incoming) -> Result<(), Reply> {
-        let Some(personaliser) = &self.passage.request.personaliser else { return Ok(()) };
-        let building = Arc::clone(personaliser).personalise(self.turn(), recipient, incoming);
-        self.text.unless_revoked(building).await?
+    async fn personalise(
+        &self,
+        recipient_and_is_whole: (usize, bool),
+        incoming: &mut Incoming,
+    ) -> Result<Option<Personalised>, Reply> {
+        let Some(personaliser) = self.passage.request.personaliser.clone() else { return Ok(None) };
+        let building = personaliser.personalise(self.turn(), recipient_and_is_whole, incoming);
+        self.text.unless_revoked(building).await?.map(Some)
     }
 
     /// Stores one message and returns its index.
@@ -422,8 +425,10 @@ impl Merge<'_> {
         }
         let (incoming, copied) = self.build(number, plan, template).await?;
         let mut submission = self.reception(number).compose_amended(incoming, amendments)?;
-        let merge =
-            template.and_then(|one| merged_body(one.scanned.text(), copied, &submission.body));
+        let personaliser = self.passage.request.personaliser.as_ref();
+        let common = personaliser.filter(|_| plan.sizes.len() >= MIN_TEMPLATE_MESSAGES);
+        let text = template.map(|it| it.scanned.text()).or(common.map(|it| it.common_text()));
+        let merge = text.and_then(|text| merged_body(text, copied, &submission.body));
         // The segments count as message bytes. A message can be stored without them.
         let merge = merge.filter(|merge| {
             lease.resize(plan.sizes[number] + size_of_val(&*merge.segments) as u64)

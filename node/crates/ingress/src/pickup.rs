@@ -43,7 +43,7 @@ use tracing::{error, info, warn};
 
 use self::disk::ImportError;
 use self::parser::PickupParser;
-use self::watch::{FileStamp, FileTracker, MAX_FILES_PER_SCAN, ReadyFile};
+use self::watch::{FileStamp, FileTracker, MAX_FILES_PER_SCAN, RENAMED_QUIET_PERIOD, ReadyFile};
 use crate::admission::ByteLease;
 use crate::admission::bytes::Class;
 use crate::context::{IdSource, IngressContext, NotAdmitted, Phase};
@@ -85,6 +85,7 @@ pub(crate) async fn run(shared: Arc<IngressContext>) {
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
+            () = scanner.watch.open.rename(), if scanner.is_idle => {}
             // An error means that ingress has been dropped, so stop in that case too.
             _ = phase.wait_for(|phase| matches!(phase, Phase::Draining | Phase::Ending)) => return,
         }
@@ -128,6 +129,8 @@ struct Scanner {
     pickup: Option<Pickup>,
     is_prepared: bool,
     watch: FileTracker,
+    /// Whether the last scan has left nothing to do, so that a new file starts the next at once.
+    is_idle: bool,
     partial: Arc<PartialImports>,
     /// While backing off: the reason that nothing can be imported, and the delay until the next
     /// scan.
@@ -137,11 +140,20 @@ struct Scanner {
 impl Scanner {
     fn new(shared: Arc<IngressContext>) -> Self {
         let (watch, begun) = (FileTracker::default(), Arc::default());
-        Self { shared, pickup: None, is_prepared: false, watch, partial: begun, backoff: None }
+        Self {
+            shared,
+            pickup: None,
+            is_prepared: false,
+            watch,
+            is_idle: false,
+            partial: begun,
+            backoff: None,
+        }
     }
 
     /// Scans once and imports the files found. Returns the delay until the next scan.
     async fn run_once(&mut self) -> Duration {
+        self.is_idle = false;
         let config = self.shared.config.load_full();
         let Some(pickup) = config.server.pickup.clone() else {
             self.pickup = None;
@@ -172,8 +184,15 @@ impl Scanner {
                 if self.backoff.take().is_some() {
                     info!("pickup resumed");
                 }
-                let goes_on = is_full && !importer.is_held_up.load(Ordering::Relaxed);
-                if goes_on { Duration::ZERO } else { SCAN_INTERVAL }
+                if importer.is_held_up.load(Ordering::Relaxed) {
+                    return SCAN_INTERVAL;
+                }
+                self.is_idle = !is_full && self.watch.renamed.is_empty();
+                match (is_full, self.is_idle) {
+                    (true, _) => Duration::ZERO,
+                    (false, false) => RENAMED_QUIET_PERIOD,
+                    (false, true) => SCAN_INTERVAL,
+                }
             }
         }
     }
@@ -249,6 +268,9 @@ fn scan_blocking(
     if !is_prepared {
         disk::prepare(pickup)?;
     }
+    // The listing has the files that were renamed before it, and is no newer than `open`.
+    watch.open.update(&pickup.directory);
+    watch.renamed = std::mem::take(&mut watch.open.renamed);
     let names = disk::names(&pickup.directory)?;
     watch.open.update(&pickup.directory);
     Ok(watch.scan(now, names, |name| disk::stamp(&pickup.directory.join(name))))

@@ -100,13 +100,22 @@ pub(crate) struct RequestOptions {
 /// Builds each recipient's message of a batch that has templates.
 pub(crate) trait Personalise: Debug + Send + Sync {
     /// Replaces the text of `incoming` with the message of the recipient with this number, which is
-    /// built on a blocking thread in the party's turn.
+    /// built on a blocking thread in the party's turn. Unless `is_whole`, only its header is valid.
     fn personalise<'a>(
         self: Arc<Self>,
         turn: (&'a Workers, &'a Party),
-        number: usize,
+        number_and_is_whole: (usize, bool),
         incoming: &'a mut Incoming,
-    ) -> BoxFuture<'a, Result<(), Reply>>;
+    ) -> BoxFuture<'a, Result<Personalised, Reply>>;
+
+    /// The text that the messages have in common.
+    fn common_text(&self) -> &Bytes;
+}
+
+/// The size of a recipient's whole message, and the pieces of the common text in it.
+pub(crate) struct Personalised {
+    pub(crate) size_bytes: u64,
+    pub(crate) copied: Vec<convoy_smtp::merge::CopiedText>,
 }
 
 /// Per-message options that the client sets through merge variables or header fields.

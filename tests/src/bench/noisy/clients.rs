@@ -31,7 +31,7 @@ enum Conduct {
 }
 
 /// A whole request to the transmissions API.
-pub(super) fn request(key: &str, body: &str) -> Arc<[u8]> {
+pub(in crate::bench) fn request(key: &str, body: &str) -> Arc<[u8]> {
     let text = format!(
         "POST /api/v1/transmissions HTTP/1.1\r\nHost: {SERVER_NAME}\r\nAuthorization: {key}\r\n\
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
@@ -42,9 +42,9 @@ pub(super) fn request(key: &str, body: &str) -> Arc<[u8]> {
 
 /// Connects to the transmissions API.
 #[derive(Clone)]
-pub(super) struct Client {
-    pub(super) api: SocketAddr,
-    pub(super) tls: Arc<rustls::ClientConfig>,
+pub(in crate::bench) struct Client {
+    pub(in crate::bench) api: SocketAddr,
+    pub(in crate::bench) tls: Arc<rustls::ClientConfig>,
 }
 
 impl Client {
@@ -113,7 +113,7 @@ impl Client {
         }
     }
 
-    async fn connect(&self) -> Result<Session> {
+    pub(in crate::bench) async fn connect(&self) -> Result<Session> {
         let stream = for_tls(TcpStream::connect(self.api).await?);
         let connector = TlsConnector::from(Arc::clone(&self.tls));
         Ok(Wire::for_client(connector.connect(ServerName::try_from(SERVER_NAME)?, stream).await?))

@@ -8,10 +8,11 @@ use bytes::BytesMut;
 use convoy_message::headers::Headers;
 use convoy_message::transport::{self, Width};
 use mail_builder::headers::content_type::ContentType;
-use mail_builder::mime::MimePart;
+use mail_builder::mime::{BodyPart, MimePart};
 use memchr::memmem;
 
 use super::address_fields::checked;
+use super::common_text::CommonText;
 use super::lines::{ENCODED_LINE_BYTES, unfolded};
 use super::request::File;
 use super::response::ApiError;
@@ -33,6 +34,9 @@ pub(super) struct FilePart {
 ///
 /// All other files stay in base64 even if they are text, so that their line endings are preserved.
 pub(super) fn file_part(what: &str, file: &File) -> Result<FilePart, ApiError> {
+    if let Some(part) = file.built.clone() {
+        return Ok(FilePart { part, is_eight_bit: false });
+    }
     let data = without_white_space(&file.data);
     let bytes = STANDARD.decode(data.as_bytes());
     let bytes = bytes.map_err(|error| ApiError::invalid(format!("{what}.data: {error}")))?;
@@ -62,6 +66,18 @@ pub(super) fn file_part(what: &str, file: &File) -> Result<FilePart, ApiError> {
     let lines: Vec<&[u8]> = data.as_bytes().chunks(ENCODED_LINE_BYTES).collect();
     let part = MimePart::new(header, lines.join(b"\r\n".as_slice())).transfer_encoding("base64");
     Ok(FilePart { part, is_eight_bit: false })
+}
+
+/// Builds the part of a large file once for all recipients.
+pub(super) fn share(what: &str, file: &mut File, common: &mut CommonText) -> Result<(), ApiError> {
+    if common.takes(file.data.len())
+        && let FilePart { part, is_eight_bit: false } = file_part(what, file)?
+        && let BodyPart::Binary(lines) = &part.contents
+    {
+        let contents = BodyPart::Binary(common.add_encoded(lines).into());
+        (file.built, file.data) = (Some(MimePart { contents, ..part }), String::new());
+    }
+    Ok(())
 }
 
 fn without_white_space(data: &str) -> Cow<'_, str> {

@@ -54,7 +54,10 @@ impl Marks {
 
 /// Rejects UTF-8 JSON text that has too many values.
 pub(super) fn check_values(json: &[u8]) -> Result<(), String> {
-    if json.len() * VALUES_PER_OBJECT > MAX_VALUES { Marks::count(json).check() } else { Ok(()) }
+    // Counting the marks in strings too is much faster, and nearly always enough.
+    let count = |byte| memchr::memchr_iter(byte, json).count();
+    let most = Marks { items: count(b',') + count(b'['), objects: count(b'{') };
+    most.check().or_else(|_| Marks::count(json).check())
 }
 
 /// The least that a request body of this length takes.

@@ -1,11 +1,12 @@
 //! Builds each recipient's message from the templates and the data of a request.
 //!
 //! Messages are built on demand, once to check them and once to store them, so a request takes only
-//! as much memory as the client sent. The store finds the text that they have in common.
+//! as much memory as the client sent. Only the second time is their `common_text` filled in.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use convoy_base::fair_share::Party;
 use convoy_message::annotation::METADATA_FIELD;
 use convoy_message::esmtp_params::BodyType;
@@ -16,19 +17,23 @@ use minijinja::{Value, context};
 use tokio::sync::Mutex;
 use tracing::error;
 
+use super::attachments;
+use super::common_text::CommonText;
 use super::data::Data;
 use super::lines::normalize_lines;
-use super::message_data::{MessageData, whole_message};
+use super::message_data::{MessageData, check_size, whole_message};
 use super::mime_builder;
 use super::request::{Content, Mailbox};
 use super::response::ApiError;
 use super::template::{Allowance, RenderMemory, TemplateName, Templates, TextKind};
 use super::whole_template::WholeTemplate;
 use crate::admission::workers::Workers;
-use crate::submission::Personalise;
+use crate::submission::{Personalise, Personalised};
 
 /// Maximum size of a recipient's metadata as JSON.
 const MAX_METADATA_BYTES: usize = 10 * 1024;
+/// The store is told what a message shares if its outline is at most this part of it.
+const OWN_DIVISOR: usize = 4;
 
 /// The content of a request, with its templates compiled.
 #[derive(Debug)]
@@ -49,22 +54,31 @@ impl CompiledContent {
     pub(super) fn new(
         content: &Content,
         in_bodies: bool,
-        recipients: usize,
+        (recipients, seed): (usize, &str),
         memory: Option<RenderMemory>,
     ) -> Result<Self, ApiError> {
         let mut templates = Templates::new(recipients).charged_to(memory);
+        templates.common = CommonText::new(if recipients > 1 { seed } else { "" });
         let layout = if let Some(whole) = whole_message(content)? {
             let text = normalize_lines(whole.as_bytes())[HEADROOM_BYTES..].to_vec();
             Layout::Whole(WholeTemplate::compile(text, in_bodies, &mut templates)?)
         } else {
             let (mut content, mut names) = (Box::new(content.clone()), Vec::new());
             for (what, kind, text) in texts(&mut content) {
-                let applies = in_bodies || matches!(kind, TextKind::Field | TextKind::Addresses);
+                let applies = in_bodies || !kind.is_body();
                 let name = if applies { templates.compile(&what, text, kind)? } else { None };
                 if name.is_some() {
                     text.clear();
+                } else if kind.is_body() && templates.common.takes(text.len()) {
+                    *text = templates.common.add_text(text);
                 }
                 names.push(name);
+            }
+            for file in &mut content.inline_images {
+                attachments::share("content.inline_images[]", file, &mut templates.common)?;
+            }
+            for file in &mut content.attachments {
+                attachments::share("content.attachments[]", file, &mut templates.common)?;
             }
             Layout::Fields(content, names)
         };
@@ -160,7 +174,7 @@ impl Personaliser {
         Ok(Some(Mailbox::parse(&text).email))
     }
 
-    /// Builds the message of the recipient with this number. An error names the recipient.
+    /// Builds the outline of the message of the recipient with this number. An error names the recipient.
     pub(super) fn message(&self, number: usize) -> Result<MessageData, ApiError> {
         let recipient = &self.recipients[number];
         self.build(recipient).map_err(|fault| {
@@ -179,10 +193,11 @@ impl Personaliser {
         let author = if has_tags { self.author_for(recipient)? } else { None };
         let data = self.data(recipient, author.as_deref().or(path));
         text.append(&mut self.render(&data, &mut allowance)?);
-        allowance.pay_for(text.len())?;
         let is_built = matches!(self.content.layout, Layout::Fields(..));
         let message = MessageData { body: normalize_lines(&text), is_built };
-        message.check_size(self.rules.max_bytes)?;
+        let length = self.content.templates.common.length(&message.body[HEADROOM_BYTES..]);
+        allowance.pay_for(length)?;
+        check_size(length, self.rules.max_bytes)?;
         if !self.rules.allows_smtputf8 && message.has_utf8_addresses() {
             return Err(ApiError::needs_smtputf8());
         }
@@ -256,27 +271,40 @@ impl Personalise for Personaliser {
     fn personalise<'a>(
         self: Arc<Self>,
         (workers, party): (&'a Workers, &'a Party),
-        number: usize,
+        (number, is_whole): (usize, bool),
         incoming: &'a mut Incoming,
-    ) -> BoxFuture<'a, Result<(), Reply>> {
+    ) -> BoxFuture<'a, Result<Personalised, Reply>> {
         Box::pin(async move {
             let (_turn, this) = (self.building.lock().await, Arc::clone(&self));
             let built = workers.run(party, move || {
                 let message = this.message(number)?;
                 let needs_utf8 = message.has_utf8_addresses();
-                let body = message.addressed_to(&this.recipients[number].to);
-                Ok::<_, ApiError>((needs_utf8, body.is_ascii(), body))
+                let outline = message.addressed_to(&this.recipients[number].to);
+                let common = &this.content.templates.common;
+                let is_ascii = outline.is_ascii() && !common.has_eight_bits;
+                let size_bytes = common.length(&outline[HEADROOM_BYTES..]);
+                // The store's own search also finds values that many recipients have.
+                let is_mostly_common = outline.len() - HEADROOM_BYTES <= size_bytes / OWN_DIVISOR;
+                let (body, mut copied) =
+                    if is_whole { common.fill(outline) } else { (outline, Vec::new()) };
+                copied.retain(|_| is_mostly_common);
+                let result = Personalised { size_bytes: size_bytes as u64, copied };
+                Ok::<_, ApiError>((needs_utf8, is_ascii, body, result))
             });
             let built = built.await.map_err(|failed| {
                 error!("cannot build a message of an API request: {failed}");
                 Reply::new(451, 3, 0, "message could not be built")
             })?;
-            let (needs_utf8, is_ascii, body) = built.map_err(ApiError::into_reply)?;
+            let (needs_utf8, is_ascii, body, result) = built.map_err(ApiError::into_reply)?;
             incoming.mail.smtputf8 |= needs_utf8;
             incoming.mail.body = if is_ascii { BodyType::SevenBit } else { BodyType::EightBitMime };
             incoming.body = body;
-            Ok(())
+            Ok(result)
         })
+    }
+
+    fn common_text(&self) -> &Bytes {
+        &self.content.templates.common.text
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use convoy_config::text::decode_message;
+use mail_builder::mime::MimePart;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -172,6 +173,9 @@ pub(super) struct File {
     pub(super) kind: String,
     /// The content in base64.
     pub(super) data: String,
+    /// The part that takes the place of `data`, if it has been built for all recipients.
+    #[serde(skip)]
+    pub(super) built: Option<MimePart<'static>>,
 }
 
 /// An address with an optional display name: `"a@b.example"`, `"Ann <a@b.example>"`, or an object.

@@ -9,7 +9,7 @@ use mail_builder::mime::MimePart;
 use memchr::memchr2_iter;
 
 /// A shorter text gives a message that the store does not share.
-const MIN_TEXT_BYTES: usize = 4096;
+pub(super) const MIN_TEXT_BYTES: usize = 4096;
 /// The range of lengths of a broken line, without its `=`.
 const MIN_LINE_BYTES: usize = 44;
 const MAX_LINE_BYTES: usize = 75;
@@ -52,7 +52,8 @@ fn quoted_printable<'a>(media_type: &'a str, text: &str) -> MimePart<'a> {
     MimePart::new(media_type, encode(text)).transfer_encoding("quoted-printable")
 }
 
-fn encode(text: &str) -> String {
+/// No line of the result can be taken for a MIME boundary.
+pub(super) fn encode(text: &str) -> String {
     let (mut encoded, mut line) =
         (String::with_capacity(text.len() + text.len() / 8), String::new());
     for (number, source) in text.split('\n').enumerate() {
@@ -61,8 +62,16 @@ fn encode(text: &str) -> String {
         }
         escape(source.strip_suffix('\r').unwrap_or(source).as_bytes(), &mut line);
         let mut rest = line.as_str();
-        while rest.len() > MAX_LINE_BYTES {
-            let (start, after) = rest.split_at(break_at(rest.as_bytes()));
+        loop {
+            let mut room = MAX_LINE_BYTES;
+            if rest.starts_with("--") {
+                encoded.push_str("=2D");
+                (rest, room) = (&rest[1..], room - "=2D".len());
+            }
+            if rest.len() <= room {
+                break;
+            }
+            let (start, after) = rest.split_at(break_at(&rest.as_bytes()[..room]));
             encoded.push_str(start);
             encoded.push_str("=\r\n");
             rest = after;
@@ -75,6 +84,10 @@ fn encode(text: &str) -> String {
 /// Replaces the content of `line` with the encoding of `source`, without line breaks.
 fn escape(source: &[u8], line: &mut String) {
     line.clear();
+    let is_plain = |all, byte: &u8| all & matches!(byte, b' '..=b'<' | b'>'..=b'~');
+    if source.iter().fold(source.last() != Some(&b' '), is_plain) {
+        return line.push_str(str::from_utf8(source).unwrap_or_default());
+    }
     for (at, &byte) in source.iter().enumerate() {
         let is_inner_blank = matches!(byte, b' ' | b'\t') && at + 1 < source.len();
         if is_inner_blank || (byte.is_ascii_graphic() && byte != b'=') {
@@ -88,8 +101,8 @@ fn escape(source: &[u8], line: &mut String) {
 
 /// The position outside an escape sequence before which the text has the highest hash.
 fn break_at(line: &[u8]) -> usize {
-    let (mut window, mut best) = (0_u64, (0, MAX_LINE_BYTES));
-    for end in MIN_LINE_BYTES - size_of::<u64>()..=MAX_LINE_BYTES {
+    let (mut window, mut best) = (0_u64, (0, line.len()));
+    for end in MIN_LINE_BYTES - size_of::<u64>()..=line.len() {
         window = (window << 8) | u64::from(line[end - 1]);
         let hash = window.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let is_allowed = end >= MIN_LINE_BYTES && line[end - 1] != b'=' && line[end - 2] != b'=';

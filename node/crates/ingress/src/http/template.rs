@@ -22,6 +22,7 @@ use self::functions::BYTES_PER_FUEL;
 use self::memory::Charge;
 pub(super) use self::memory::RenderMemory;
 pub(super) use self::text_kind::TextKind;
+use super::common_text::CommonText;
 use super::response::ApiError;
 
 /// Fuel for one message. A unit pays for one instruction or for `BYTES_PER_FUEL` bytes.
@@ -45,6 +46,8 @@ pub(super) struct TemplateName(String, TextKind);
 pub(super) struct Templates {
     environment: Environment<'static>,
     constants: Vec<Value>,
+    /// The text for which rendered bodies have references.
+    pub(super) common: CommonText,
     tags: usize,
     compiled: usize,
     source_bytes: u64,
@@ -87,8 +90,8 @@ impl Templates {
         let mut environment = Environment::empty();
         functions::add_to(&mut environment);
         environment.set_fuel(Some(MESSAGE_FUEL.min(REQUEST_FUEL / recipients.max(1) as u64)));
-        let (constants, memory) = Default::default();
-        Self { environment, constants, tags: 0, compiled: 0, source_bytes: 0, memory }
+        let (constants, common, memory) = Default::default();
+        Self { environment, constants, common, tags: 0, compiled: 0, source_bytes: 0, memory }
     }
 
     /// Makes the templates and their messages count towards `max-bytes-in-flight`.
@@ -117,7 +120,8 @@ impl Templates {
             return Err(ApiError::template(format!("the content has more than {MAX_TAGS} tags")));
         }
         let wrong = |why: String| ApiError::template(format!("{what}: {why}"));
-        let source = translate::to_jinja(text, kind, &mut self.constants).map_err(wrong)?;
+        let source = translate::to_jinja(text, kind, &mut self.constants, &mut self.common)
+            .map_err(wrong)?;
         let Some(source) = source else { return Ok(None) };
         self.reserve(COMPILING_BYTES * source.len() as u64)?;
         self.source_bytes += source.len() as u64;
@@ -136,6 +140,7 @@ impl Templates {
     /// Ends compilation. It must be called before `render`.
     pub(super) fn finish(&mut self) {
         self.environment.add_global("c", std::mem::take(&mut self.constants));
+        self.common.finish();
         self.memory.shrink_to(COMPILED_BYTES * self.source_bytes);
     }
 

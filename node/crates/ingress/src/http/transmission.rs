@@ -115,10 +115,12 @@ impl RequestParser {
     pub(super) fn parse(&self, json: impl AsRef<[u8]>) -> Result<Transmission, Vec<ApiError>> {
         let request = Request::read(json.as_ref()).map_err(|why| vec![ApiError::invalid(why)])?;
         let (unknown, mut request) = (unknown_fields_warning(&request), request.known);
-        // A complete message needs no boundaries, and hashing costs more than parsing.
+        // Hashing costs more than parsing, and only boundaries and templates need it.
         let is_built = request.content.email_rfc822.is_none();
+        let Content { text, html, attachments, inline_images, .. } = &*request.content;
+        let parts = text.iter().chain(html).count() + attachments.len() + inline_images.len();
         let seed =
-            if is_built || request.has_templates() { seed(json.as_ref()) } else { String::new() };
+            if parts > 1 || request.has_templates() { seed(json.as_ref()) } else { String::new() };
         // Free the JSON early: the parsed request is a second copy of the content, and the message
         // will be a third.
         drop(json);
@@ -265,8 +267,12 @@ impl RequestParser {
             return Ok(None);
         }
         let in_bodies = request.options.perform_substitutions != Some(false);
-        let content =
-            CompiledContent::new(&request.content, in_bodies, readers.len(), self.memory.clone())?;
+        let content = CompiledContent::new(
+            &request.content,
+            in_bodies,
+            (readers.len(), seed),
+            self.memory.clone(),
+        )?;
         let adds_metadata = self.records_metadata && request.has_metadata();
         if !content.has_tags() && !adds_metadata {
             return Ok(None);

@@ -50,6 +50,8 @@ type Edits<T> = Vec<(Range<usize>, Edit<T>)>;
 #[derive(Debug)]
 enum Edit<T> {
     Remove,
+    /// The reference to a long range that all copies have in common.
+    Common(Vec<u8>),
     Field {
         name: String,
         value: T,
@@ -86,6 +88,17 @@ impl WholeTemplate {
         }
         let boundaries = boundaries(&parsed);
         drop(parsed);
+        edits.sort_by_key(|(range, _)| range.start);
+        let (mut at, end) = (Headers::parse(&text).section().len() + "\r\n".len(), text.len());
+        let ranges: Vec<_> = edits.iter().map(|(range, _)| range.clone()).collect();
+        for next in ranges.into_iter().chain(std::iter::once(end..end)) {
+            if let Some(lines) =
+                text.get(at..next.start).filter(|it| templates.common.takes(it.len()))
+            {
+                edits.push((at..next.start, Edit::Common(templates.common.add_encoded(lines))));
+            }
+            at = at.max(next.end);
+        }
         Ok(Self::new(text, edits, boundaries))
     }
 }
@@ -136,6 +149,7 @@ impl<T> WholeTemplate<T> {
             at = range.end;
             match edit {
                 Edit::Remove => {}
+                Edit::Common(reference) => copy.extend_from_slice(reference),
                 Edit::Field { name, value } => {
                     mime_builder::write_checked_field(&mut copy, name, &render(value)?)?;
                 }

@@ -1,11 +1,13 @@
-//! Knows which files of the pickup directory a process has open, and may not have finished.
+//! Knows which files of the pickup directory a process has open, and may not have finished,
+//! and which have been renamed into place.
 //!
 //! inotify reports that for the processes of all users. What was opened before the watch began is
 //! found in `/proc`, as far as this node's user may look there.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::io::ErrorKind;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt as _;
@@ -13,6 +15,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
+use tokio::net::unix::pipe::Receiver;
 
 #[derive(Debug, Default)]
 pub(super) struct OpenFiles {
@@ -22,6 +25,8 @@ pub(super) struct OpenFiles {
     open: HashMap<OsString, bool>,
     /// The state of the file that is being renamed.
     moved: Option<bool>,
+    /// The names that files have been given since the last scan.
+    pub(super) renamed: HashSet<OsString>,
 }
 
 impl OpenFiles {
@@ -34,6 +39,24 @@ impl OpenFiles {
         if !self.read_events() {
             self.watch = watch(directory).ok();
             self.open = writers(directory).map(|name| (name, true)).collect();
+        }
+    }
+
+    /// Waits until a file is renamed into the directory, which may be forever.
+    pub(super) async fn rename(&mut self) {
+        // Only the readiness of this descriptor is used.
+        let register =
+            |it: &OwnedFd| it.try_clone().and_then(Receiver::from_owned_fd_unchecked).ok();
+        let events = self.watch.as_ref().and_then(register);
+        while self.renamed.is_empty() {
+            let Some(events) = events.as_ref().filter(|_| self.watch.is_some()) else {
+                return std::future::pending().await;
+            };
+            let is_ready = events.readable().await.is_ok();
+            let _cleared = events.try_io(|| Err::<(), _>(ErrorKind::WouldBlock.into()));
+            if !(is_ready && self.read_events()) {
+                self.watch = None;
+            }
         }
     }
 
@@ -61,6 +84,7 @@ impl OpenFiles {
                 _ if is(ReadFlags::MOVED_TO) => moved,
                 _ => None,
             };
+            self.renamed.extend(is(ReadFlags::MOVED_TO).then(|| name.to_owned()));
             self.moved = before.filter(|_| is(ReadFlags::MOVED_FROM));
             self.open.extend(after.map(|is_written| (name.to_owned(), is_written)));
         }

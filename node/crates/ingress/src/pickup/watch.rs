@@ -1,7 +1,7 @@
 //! File change detection: decides which files in the pickup directory are complete and which must
 //! wait. It works from names and calls `stat` on as few files as possible.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
@@ -9,6 +9,8 @@ use convoy_base::clock::Instant;
 
 /// A file counts as complete once it is closed, and has been unchanged for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
+/// The same for a file that has been renamed into place. Its writer may only have to flush it.
+pub(super) const RENAMED_QUIET_PERIOD: Duration = Duration::from_millis(80);
 /// Maximum number of names examined and tracked per scan.
 const MAX_TRACKED_FILES: usize = 10_000;
 /// Maximum number of files imported per scan.
@@ -62,6 +64,8 @@ impl TrackedFile {
 pub(super) struct FileTracker {
     seen: HashMap<OsString, TrackedFile>,
     pub(super) open: super::open_files::OpenFiles,
+    /// The names that files were given before this scan and after the previous one.
+    pub(super) renamed: HashSet<OsString>,
 }
 
 impl FileTracker {
@@ -79,7 +83,8 @@ impl FileTracker {
         let stuck = before.values().any(|file| file.stored);
         let mut found = Vec::new();
         for name in names.take(MAX_TRACKED_FILES) {
-            let known = before.remove(&name);
+            let is_renamed = self.renamed.contains(&name);
+            let known = before.remove(&name).filter(|file| file.stored || !is_renamed);
             let waits = |file: &TrackedFile| {
                 now < file.not_before
                     || (!file.stored && self.open.contains(&name))
@@ -96,7 +101,10 @@ impl FileTracker {
                     found.push(ReadyFile { name: name.clone(), stamp, stored: file.stored });
                     file
                 }
-                None => TrackedFile { stamp, not_before: now + QUIET_PERIOD, stored: false },
+                None => {
+                    let quiet = if is_renamed { RENAMED_QUIET_PERIOD } else { QUIET_PERIOD };
+                    TrackedFile { stamp, not_before: now + quiet, stored: false }
+                }
             };
             self.seen.insert(name, file);
         }

@@ -12,3 +12,10 @@ pub(crate) enum TextKind {
     /// The value of a header field that lists addresses.
     Addresses,
 }
+
+impl TextKind {
+    /// Whether the text is the content of a MIME part, and not of a header field.
+    pub(crate) const fn is_body(self) -> bool {
+        !matches!(self, Self::Field | Self::Addresses)
+    }
+}

@@ -7,6 +7,7 @@ use super::escape::Place;
 use super::expression::{Scope, Token, constant, tokens};
 use super::pieces::{Pieces, Tag, at_line};
 use super::text_kind::TextKind;
+use crate::http::common_text::CommonText;
 
 /// Maximum depth of statements. An `elseif` counts as a level, as it does for minijinja's parser.
 const MAX_DEPTH: usize = 64;
@@ -23,6 +24,8 @@ enum Block {
 struct Translator<'a, 'c> {
     kind: TextKind,
     constants: &'c mut Vec<Value>,
+    /// Takes the literal text, if that is to be shared.
+    common: Option<&'c mut CommonText>,
     jinja: String,
     blocks: Vec<Block>,
     /// The names of the arrays of the open loops, outermost first.
@@ -35,6 +38,7 @@ pub(super) fn to_jinja(
     text: &str,
     kind: TextKind,
     constants: &mut Vec<Value>,
+    common: &mut CommonText,
 ) -> Result<Option<String>, String> {
     if kind == TextKind::Addresses && text.contains(MARK) {
         return Err("the text contains a control character".to_owned());
@@ -43,8 +47,9 @@ pub(super) fn to_jinja(
     if tags.is_empty() {
         return Ok(None);
     }
-    let mut translator =
-        Translator { kind, constants, jinja: String::new(), blocks: Vec::new(), loops: Vec::new() };
+    let common = Some(common).filter(|it| kind.is_body() && it.takes(text.len()));
+    let (jinja, blocks, loops) = Default::default();
+    let mut translator = Translator { kind, constants, common, jinja, blocks, loops };
     for (before, tag) in texts.iter().zip(&tags) {
         translator.literal(before);
         translator.tag(tag).map_err(|why| at_line(text, tag.range.start, &why))?;
@@ -122,6 +127,8 @@ impl<'a> Translator<'a, '_> {
 
     fn literal(&mut self, text: &str) {
         if !text.is_empty() {
+            let outline = self.common.as_mut().map(|common| common.add_text(text));
+            let text = outline.as_deref().unwrap_or(text);
             self.jinja += &format!("{{{{ {} }}}}", constant(self.constants, text));
         }
     }
