@@ -18,7 +18,7 @@ const fn bound(kind: Kind) -> (f64, f64) {
         Kind::ConnectionsAtMail | Kind::ConnectionsAtGreeting => (2.0, 10.0),
         Kind::Hoster | Kind::NamePerCustomer => (2.0, 10.0),
         // A greylisted one is tried again after about 5 seconds, a minute and five minutes.
-        Kind::Greylisting1m | Kind::Greylisting5m => (1.2, 15.0),
+        Kind::ShortGreylisting | Kind::LongGreylisting => (1.2, 15.0),
         Kind::Postscreen => (2.0, 10.0),
         Kind::Tarpit => (1.5, 10.0),
         // A connection attempt times out after 20 seconds.

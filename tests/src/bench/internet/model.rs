@@ -22,6 +22,10 @@ pub(super) const CLOSED: Ipv4Addr = address(254);
 pub(super) const CAMPAIGN_RATE: u32 = 30;
 const UNKNOWN_SHARE: f64 = 0.03;
 const RATE_WINDOW_S: f64 = 60.0;
+const INVENTED_WORDS: [&str; 12] = [
+    "please", "knock", "again", "not", "now", "gate", "closed", "patience", "bitte", "warten",
+    "porte", "moment",
+];
 
 const fn address(last: u8) -> Ipv4Addr {
     Ipv4Addr::new(NETWORK[0], NETWORK[1], NETWORK[2], last)
@@ -38,8 +42,8 @@ pub(super) enum Kind {
     Hoster,
     NamePerCustomer,
     Microsoft365,
-    Greylisting1m,
-    Greylisting5m,
+    ShortGreylisting,
+    LongGreylisting,
     Postscreen,
     Tarpit,
     SilentPrimary,
@@ -58,7 +62,7 @@ const LARGEST: [Kind; 7] = [
     Kind::FixedRate,
     Kind::MessagesPerConnection,
     Kind::Postscreen,
-    Kind::Greylisting5m,
+    Kind::LongGreylisting,
 ];
 
 /// The number of further domains of each kind. The seed draws their ranks.
@@ -67,8 +71,8 @@ const OTHERS: [(Kind, usize); 12] = [
     (Kind::Hoster, 40),
     (Kind::NamePerCustomer, 40),
     (Kind::Microsoft365, 55),
-    (Kind::Greylisting1m, 8),
-    (Kind::Greylisting5m, 10),
+    (Kind::ShortGreylisting, 8),
+    (Kind::LongGreylisting, 10),
     (Kind::Postscreen, 8),
     (Kind::Tarpit, 6),
     (Kind::SilentPrimary, 6),
@@ -84,6 +88,27 @@ impl Kind {
             self,
             Self::SlidingRate | Self::Hoster | Self::NamePerCustomer | Self::Microsoft365
         )
+    }
+
+    /// One of [`Self::refusals`], or for half of the receivers without a known name, an invented one.
+    fn draw_refusal(self, rng: &mut StdRng) -> String {
+        let codes: &[&str] = match self {
+            Self::ConnectionsAtGreeting | Self::Hoster | Self::NamePerCustomer => {
+                &["421", "421 4.7.0"]
+            }
+            Self::MessagesPerConnection => &["421 4.7.0", "451", "451 4.3.0", "452 4.4.5"],
+            Self::FixedRate | Self::ShortGreylisting | Self::LongGreylisting => {
+                &["450 4.2.0", "450 4.7.1", "451", "451 4.3.0"]
+            }
+            _ => &[],
+        };
+        match codes.choose(rng).filter(|_| rng.random()) {
+            Some(code) => {
+                let words: Vec<&str> = INVENTED_WORDS.sample(rng, 4).copied().collect();
+                format!("{code} {} (rule {})", words.join(" "), rng.random_range(100..1000))
+            }
+            None => self.refusals().choose(rng).copied().unwrap_or_default().to_owned(),
+        }
     }
 
     /// The replies with which such a receiver refuses. `{ip}` stands for the client's address.
@@ -112,7 +137,7 @@ impl Kind {
                 "421 too many messages in this connection",
                 "421 4.7.0 Maximum number of messages per session reached",
             ],
-            Self::Greylisting1m | Self::Greylisting5m => &[
+            Self::ShortGreylisting | Self::LongGreylisting => &[
                 "450 4.2.0 Recipient address rejected: Greylisted",
                 "451 4.7.1 Greylisting in action, please come back later",
                 "451 Temporarily deferred by greylisting",
@@ -135,7 +160,7 @@ impl Kind {
 pub(super) struct Receiver {
     pub(super) kind: Kind,
     pub(super) addresses: Vec<Ipv4Addr>,
-    pub(super) refusal: &'static str,
+    pub(super) refusal: String,
     pub(super) round_trip_s: f64,
     /// The time that it takes to greet, and to answer `RCPT` and the final dot.
     pub(super) greeting_s: f64,
@@ -152,7 +177,7 @@ impl Receiver {
         let mut it = Self {
             kind,
             addresses,
-            refusal: kind.refusals().choose(rng).copied().unwrap_or_default(),
+            refusal: kind.draw_refusal(rng),
             round_trip_s: 0.02 * 10_f64.powf(rng.random()),
             greeting_s: 0.0,
             rcpt_s: 0.0,
@@ -172,8 +197,8 @@ impl Receiver {
             Kind::NamePerCustomer => it.max_connections = rng.random_range(4..=10),
             Kind::MessagesPerConnection => it.max_per_connection = rng.random_range(3..=20),
             Kind::Microsoft365 => it.dot_s = rng.random_range(0.3..0.6),
-            Kind::Greylisting1m => it.greylisting_s = 60.0,
-            Kind::Greylisting5m => it.greylisting_s = 300.0,
+            Kind::ShortGreylisting => it.greylisting_s = rng.random_range(20.0..120.0),
+            Kind::LongGreylisting => it.greylisting_s = rng.random_range(120.0..330.0),
             Kind::Tarpit => {
                 (it.greeting_s, it.rcpt_s) =
                     (rng.random_range(5.0..20.0), rng.random_range(1.0..4.0));

@@ -23,6 +23,7 @@ const RELEASE_TIME: Duration = Duration::from_mins(5);
 const RETRY_TIME: Duration = Duration::from_mins(21);
 /// A finding appears within this time of the 20th deferred recipient.
 const FINDING_DELAY: Duration = Duration::from_secs(30);
+const GREYLISTING_TIME: Duration = Duration::from_secs(400);
 
 /// What the client and the operator have seen.
 #[derive(Default)]
@@ -140,10 +141,15 @@ fn of_findings(
         return vec![("Findings: changes of the list", seen.findings.len(), 0)];
     }
     let domain = hit[0].to.rsplit('@').next().unwrap_or_default();
+    // Such a reply may be greylisting.
+    let admits_fault =
+        ["4.3.", "4.4.", "4.5."].iter().any(|it| incident.reply.text[4..].starts_with(it));
+    let is_vague = incident.reply.reading == "unknown" && !admits_fault;
+    let grace = if is_vague { GREYLISTING_TIME } else { Duration::ZERO };
     let is_right = matches!(&seen.findings[..], [(start, named), (end, none)]
         if *named == format!("ProviderInTrouble {domain}")
             && none.is_empty()
-            && *start <= seen.accepted[hit[19].number] + FINDING_DELAY
+            && *start <= seen.accepted[hit[19].number] + FINDING_DELAY + grace
             && *end >= began + incident.duration + incident.aftermath);
     vec![("Findings: other than one that lasts", (!is_right).into(), 0)]
 }

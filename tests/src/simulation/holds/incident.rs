@@ -120,7 +120,7 @@ impl Incident {
     pub fn draw_deferrals(seed: u32) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed.into());
         let group = if seed.is_multiple_of(4) { Group::SlowDomain } else { Group::DeferringDomain };
-        let aftermath = Duration::from_secs(rng.random_range(400..900));
+        let aftermath = Duration::from_secs(rng.random_range(500..900));
         Self { aftermath, ..Self::among(seed, &[group], rng) }
     }
 

@@ -1,6 +1,7 @@
 //! Builds the effective `<domain>` settings of one queue.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use convoy_message::RecordType;
 use ipnet::{IpNet, Ipv4Net};
@@ -20,6 +21,8 @@ use crate::syntax::value::Value;
 
 /// Recipients per transaction when the configuration says unlimited.
 const MAX_RCPT_PER_TRANSACTION: u32 = 100_000;
+/// The default of `retry-after`, which many configurations repeat.
+const DEFAULT_RETRY: Duration = Duration::from_mins(10);
 
 /// Resolves all delivery settings of one queue from its layers of `<domain>` sections. This is a
 /// table with one row per field, and is therefore not split.
@@ -67,6 +70,7 @@ pub(crate) fn domain_settings(view: &View<'_>) -> DomainSettings {
         mx_connection_attempts: view.limit("mx-connection-attempts"),
         retry_after: view.times("retry-after"),
         retry_after_greylisting: optional_times("retry-after-greylisting"),
+        probes_unknown_deferrals: view.times("retry-after").first() == Some(&DEFAULT_RETRY),
         retry_after_throttling: optional_times("retry-after-throttling"),
         pipeline_messages: view.flag("pipeline-messages"),
         holds_warm_up_when_throttled: view.flag("hold-warm-up-when-throttled"),

@@ -98,6 +98,9 @@ pub struct DomainSettings {
     pub retry_recipients_after: Duration,
     /// Empty if only `retry_after` applies.
     pub retry_after_greylisting: Vec<Duration>,
+    /// Whether `retry_after_greylisting` also applies to deferrals of unknown cause. It does not
+    /// if the operator has chosen another first interval than the default.
+    pub probes_unknown_deferrals: bool,
     /// Empty if only `retry_after` applies.
     pub retry_after_throttling: Vec<Duration>,
     pub retry_after_dns_error: Duration,

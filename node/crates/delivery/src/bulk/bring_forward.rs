@@ -1,8 +1,10 @@
-//! Makes mail due earlier that was postponed under an adaptive limit for its sender or recipient
-//! domain, once that limit has been removed or has risen a lot.
+//! Makes mail due earlier once the reason for its wait is gone:
 //!
-//! Recipients that wait for a retry are left alone. Nothing is lost if this is interrupted, because
-//! postponed mail comes due by itself.
+//! - Mail that was postponed under an adaptive limit for its sender or recipient domain, once that
+//!   limit has been removed or has risen a lot.
+//! - Mail that waits for a probe, once the server has let that pass (see `schedule::greylists`).
+//!
+//! Nothing is lost if this is interrupted, because such mail comes due by itself.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,13 +12,16 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::{GroupId, QueueName};
+use convoy_message::schedule::ScheduleState;
 use convoy_state::meta::shaping::Controllers;
-use convoy_state::model::{AttemptReport, Due, Excerpt, OpenRecipient};
+use convoy_state::model::{AttemptReport, Due, Excerpt, OpenRecipient, RecipientResult};
 use futures_util::{StreamExt as _, stream};
 
 use super::pages::{Pages, messages};
 use super::postpone;
 use crate::context::SharedContext;
+use crate::outcome::attempt::echoes;
+use crate::outcome::judge::{Deferral, Verdict};
 use crate::queue_limits::narrow::{HEADROOM, MAX_POSTPONED_PERIODS, ShapedRate, Subject};
 use crate::store::QueueStore;
 use crate::store::claims::Claim;
@@ -29,6 +34,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 const CONCURRENCY: usize = 32;
 /// A recipient is rewritten only if it gains more than this.
 const MIN_GAIN: Duration = Duration::from_secs(1);
+/// A recipient that has had so many attempts is not released again after a deferral of unknown
+/// cause, which then probably concerns only its own message or mailbox.
+const RELEASED_ATTEMPTS_MAX: u32 = 6;
 
 /// Hourly rates by provider and subject.
 type HourlyRates = BTreeMap<String, BTreeMap<Subject, u64>>;
@@ -61,11 +69,12 @@ impl LowestRates {
     }
 }
 
-/// Follows the controllers until delivery stops.
+/// Follows the controllers and the probes until delivery stops.
 pub(crate) async fn run(shared: Arc<SharedContext>) {
     tokio::select! {
         () = shared.runtime.stopped() => {}
         () = follow(&shared) => {}
+        () = follow_probes(&shared) => {}
     }
 }
 
@@ -102,59 +111,115 @@ async fn scan(shared: &SharedContext, queue: &QueueName, rates: &BTreeMap<Subjec
         let spacing = ShapedRate { per_hour: *per_hour, interval }.spacing();
         (subject.to_string(), (Duration::ZERO, spacing))
     });
-    let mut scan = Scan { store: &shared.store, queue, start, end, slots: slots.collect() };
-    for (group, term) in shared.store.source.led() {
-        scan.group(group, term).await;
+    // For each subject, the time after `start` at which its next recipient should be due, and the
+    // spacing of its recipients.
+    let mut slots: HashMap<String, (Duration, Duration)> = slots.collect();
+    let mut scan = Scan::new(shared, queue, start, end);
+    while slots.values().any(|(next, _)| start + *next < end) {
+        let result = |_: &Excerpt, one: &OpenRecipient| {
+            let subject = one.postponed_for.as_deref()?;
+            let (next, spacing) = slots.get_mut(subject)?;
+            let due = (start + *next).max(Timestamp::now());
+            *next = next.saturating_add(*spacing);
+            Some(postpone::result(one, subject, due, one.due))
+        };
+        if !scan.page(result).await {
+            break;
+        }
     }
 }
 
-/// One scan of the rows of a queue that are due between `start` and `end`.
+async fn follow_probes(shared: &SharedContext) {
+    loop {
+        let (releases, began) = (shared.schedule.greylists.releases().await, monotonic());
+        for ((queue, kind), age) in releases {
+            release(shared, &queue, kind, age).await;
+        }
+        tokio::time::sleep((monotonic() - began).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+    }
+}
+
+/// Makes the recipients of a queue that have had this kind of deferral due at `age`.
+///
+/// The server may not count each recipient's wait, as after an outage. So one young recipient is
+/// tried at once, and if it passes, the others are released again.
+async fn release(shared: &SharedContext, queue: &QueueName, kind: Deferral, age: Duration) {
+    let config = shared.config.load_full();
+    let settings = config.queue(&queue.domain, &queue.vmta);
+    let steps = &settings.retry_after_greylisting;
+    let Some((first_step, last_step)) = steps.first().zip(steps.last()) else { return };
+    if shared.backoff.is_backoff(queue, &settings) {
+        return;
+    }
+    let (start, mut has_tested) = (Timestamp::now(), age <= *first_step * 2);
+    let mut scan = Scan::new(shared, queue, start, start + *last_step + MIN_GAIN);
+    let mut result = |stored: &Excerpt, one: &OpenRecipient| {
+        let (last, first_at) = one.last.clone().zip(one.first_attempt_at)?;
+        let verdict = Verdict::recalled(&config, last, &echoes(stored, std::slice::from_ref(one)));
+        let is_waiting = verdict.probed_as(&settings) == Some(kind)
+            && (one.reason.is_none() && one.postponed_for.is_none())
+            && (kind == Deferral::Greylisting || one.attempts <= RELEASED_ATTEMPTS_MAX);
+        let is_test = is_waiting && start < first_at + age / 2 && !has_tested;
+        has_tested |= is_test;
+        let wanted = if is_test { start } else { start.max(first_at + age) };
+        // The milliseconds of a retry time name the source address.
+        let due = one.due - Duration::from_secs(one.due.since(wanted).as_secs());
+        let turn = stored.envelope.schedule.as_ref().map(|it| it.turn(due));
+        (is_waiting && !matches!(turn, Some(ScheduleState::From(_))))
+            .then(|| one.rescheduled(due, || verdict.outcome))
+    };
+    while scan.page(&mut result).await {}
+}
+
+/// One scan of the rows of a queue that are due within a range of time.
 struct Scan<'a> {
     store: &'a QueueStore,
-    queue: &'a QueueName,
-    start: Timestamp,
-    end: Timestamp,
-    /// For each subject, the time after `start` at which its next recipient should be due, and the
-    /// spacing of its recipients.
-    slots: HashMap<String, (Duration, Duration)>,
+    /// The partitions that are left, each with its term.
+    groups: Vec<(Pages, u64)>,
 }
 
-impl Scan<'_> {
-    async fn group(&mut self, group: GroupId, term: u64) {
-        let mut pages = Pages::new(self.queue, group, self.start, self.end);
-        while self.slots.values().any(|(next, _)| self.start + *next < self.end)
-            && let Some(page) = pages.next(self.store).await
-            && self.page(term, &page).await
-        {}
+impl<'a> Scan<'a> {
+    fn new(shared: &'a SharedContext, queue: &QueueName, start: Timestamp, end: Timestamp) -> Self {
+        let pages = |(group, term): (GroupId, u64)| (Pages::new(queue, group, start, end), term);
+        Self {
+            store: &shared.store,
+            groups: shared.store.source.led().into_iter().map(pages).collect(),
+        }
     }
 
-    /// Returns false if results can no longer be committed.
-    async fn page(&mut self, term: u64, rows: &[Due]) -> bool {
-        let store = self.store;
-        let loads: Vec<_> = messages(rows).map(|rows| store.claim_rows(rows)).collect();
+    /// Commits the results for the next page that make a recipient due earlier. Returns false at
+    /// the end.
+    async fn page(
+        &mut self,
+        mut result: impl FnMut(&Excerpt, &OpenRecipient) -> Option<RecipientResult>,
+    ) -> bool {
+        let (store, Some((mut pages, term))) = (self.store, self.groups.pop()) else {
+            return false;
+        };
+        let Some(rows) = pages.next(store).await else { return true };
+        let loads: Vec<_> = messages(&rows).map(|rows: &[Due]| store.claim_rows(rows)).collect();
         let loaded: Vec<_> = stream::iter(loads).buffered(CONCURRENCY).collect().await;
         let mut commits = Vec::new();
         for (claim, stored) in loaded.into_iter().flatten() {
-            let Some(report) = self.report(&stored) else { continue };
-            commits.push(commit(store, term, claim, report));
+            let free = stored.waiting.iter().filter(|one| !one.held && one.unknown.is_none());
+            let earlier = |one: &OpenRecipient| {
+                result(&stored, one).filter(|new| new.next_due + MIN_GAIN < one.due)
+            };
+            let results: Vec<_> = free.filter_map(earlier).collect();
+            if !results.is_empty() {
+                commits.push(commit(
+                    store,
+                    term,
+                    claim,
+                    AttemptReport::of(stored.locator, results),
+                ));
+            }
         }
         let results: Vec<_> = stream::iter(commits).buffer_unordered(CONCURRENCY).collect().await;
-        results.into_iter().all(|is_committed| is_committed)
-    }
-
-    /// The report that gives the postponed recipients of a message their new due times.
-    fn report(&mut self, stored: &Excerpt) -> Option<AttemptReport> {
-        let now = Timestamp::now();
-        let result = |one: &OpenRecipient| {
-            let subject = one.postponed_for.as_deref()?;
-            let (next, spacing) = self.slots.get_mut(subject)?;
-            let due = (self.start + *next).max(now);
-            *next = next.saturating_add(*spacing);
-            let is_needed = due + MIN_GAIN < one.due && !one.held && one.unknown.is_none();
-            is_needed.then(|| postpone::result(one, subject, due, one.due))
-        };
-        let results: Vec<_> = stored.waiting.iter().filter_map(result).collect();
-        (!results.is_empty()).then(|| AttemptReport::of(stored.locator, results))
+        if results.into_iter().all(|is_committed| is_committed) {
+            self.groups.push((pages, term));
+        }
+        true
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
-use convoy_config::model::reply_table::{Cause, Scope, Throttle};
+use convoy_config::model::reply_table::{Scope, Throttle};
 
 use super::delays;
 use super::lanes::Lanes;
@@ -158,8 +158,8 @@ impl Hosts {
         if path.retries_soon {
             wait = wait.min(CUT_OFF_RETRY);
         }
-        let is_greylisted = failure.verdict.reading.cause == Cause::Greylisting;
-        if is_greylisted && failure.kind == FailureKind::Retry && !queue.in_backoff {
+        let is_probed = failure.verdict.probed_as(&queue.settings).is_some();
+        if is_probed && failure.kind == FailureKind::Retry && !queue.in_backoff {
             let ages = &queue.settings.retry_after_greylisting;
             wait = wait.min(retry::greylisting_wait(ages, self.failures).unwrap_or(wait));
         }

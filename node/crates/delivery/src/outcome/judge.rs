@@ -39,8 +39,8 @@
 //! - A 5xx reply that only one node has got is deferred (`session::send::other_node`), and so is
 //!   one that belongs to a wave of refusals (`session::record::waves`). Both call
 //!   [`Verdict::defer`].
-//! - A greylisted or throttled recipient may be retried before `retry-after`
-//!   (`session::record::early_retry`).
+//! - A recipient that is greylisted, throttled or deferred for an unknown cause may be retried
+//!   before `retry-after` (`session::record::early_retry`).
 //!
 //! `tests/decisions/table.txt` lists what follows for every example reply.
 
@@ -76,7 +76,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) mta: &'a str,
     /// The text of the message that the reply may repeat.
     pub(crate) echoes: &'a Echoes,
-    /// Whether the recipient, or the queue's connection, has failed before.
+    /// Whether the recipient, or the queue's connection, has failed before and is past its probes.
     pub(crate) is_retry: bool,
     /// The address that an earlier reply to the message has disabled, if this one would disable
     /// another.
@@ -187,6 +187,13 @@ pub(crate) enum Greylisting {
     Likely,
     /// The reply table knows it. No attempt changes the address.
     Stated,
+}
+
+/// Why a server may accept a retry soon. Each kind has a delay of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Deferral {
+    Greylisting,
+    Unknown,
 }
 
 /// Judges the result of a recipient, or the failure of a connection.
@@ -536,6 +543,20 @@ impl Verdict {
             _ if !has_usual_code => Greylisting::No,
             _ if matches!(status.1, 3..=5) => Greylisting::Possible,
             _ => Greylisting::Likely,
+        }
+    }
+
+    /// The kind of a deferral after which a probe finds out when the server accepts mail again.
+    pub(crate) fn probed_as(&self, settings: &DomainSettings) -> Option<Deferral> {
+        let is_undecided =
+            self.throttle.is_none() && self.pattern.is_none() && self.reason.is_none();
+        let is_probed = settings.probes_unknown_deferrals && self.outcome.reply.starts_with('4');
+        match self.reading.cause {
+            _ if self.outcome.class != Class::Deferred => None,
+            _ if settings.retry_after_greylisting.is_empty() => None,
+            Cause::Greylisting => Some(Deferral::Greylisting),
+            Cause::Unknown if is_undecided && is_probed => Some(Deferral::Unknown),
+            _ => None,
         }
     }
 

@@ -24,6 +24,8 @@ const JITTER_SHARE: f64 = 0.05;
 const JITTER_MAX: Duration = Duration::from_secs(60);
 /// How long after `bounce-after` mail expires if only one node has seen it fail.
 pub(crate) const UNCONFIRMED_GRACE: Duration = Duration::from_secs(60 * 60);
+/// The stored time of a first attempt is that of its commit, so ages can be this much too low.
+pub(crate) const INACCURACY: Duration = Duration::from_millis(250);
 /// How often a 5xx reply is deferred for a reason that `is_limited`.
 pub(crate) const LIMITED_DEFERRALS: u32 = 3;
 /// The time in which a floating address from which nothing leaves has moved to another node.
@@ -53,6 +55,18 @@ pub(crate) fn queue_wait(settings: &DomainSettings, failures: u32, jitter: f64) 
 pub(crate) fn greylisting_wait(ages: &[Duration], failures: u32) -> Option<Duration> {
     let (age, earlier) = ages.get(..failures as usize)?.split_last()?;
     Some(age.saturating_sub(earlier.last().copied().unwrap_or_default()))
+}
+
+/// Whether mail that was first tried `age` ago may still be greylisted in unknown words.
+pub(crate) fn is_probed(settings: &DomainSettings, age: Duration) -> bool {
+    let last = settings.retry_after_greylisting.last();
+    settings.probes_unknown_deferrals && last.is_some_and(|last| age + INACCURACY < *last)
+}
+
+/// The same for a queue whose connections have failed so many times in a row.
+pub(crate) fn is_queue_probed(settings: &DomainSettings, failures: u32) -> bool {
+    settings.probes_unknown_deferrals
+        && (failures as usize) < settings.retry_after_greylisting.len()
 }
 
 /// How long a queue waits after name resolution failed.

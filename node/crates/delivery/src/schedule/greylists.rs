@@ -1,50 +1,75 @@
-//! Learns how long each server greylists mail, so that a retry comes neither too early to be
+//! Learns how long each server defers new mail, so that a retry comes neither too early to be
 //! accepted nor much later than necessary. No I/O.
 //!
-//! All times are *ages*, measured from a recipient's first attempt. Until a server has accepted a
-//! retry, its mail is retried at the ages in `retry-after-greylisting`, except those at which it
-//! has already refused other mail. Afterwards, mail waits for the age that has worked, while one
-//! recipient at a time tests whether a lower age works too. If results contradict each other, the
-//! latest one counts.
+//! It covers greylisting, and deferrals of unknown cause, which may be greylisting in other words.
+//! All times are *ages*, measured from a recipient's first attempt. The *steps* are those of
+//! `retry-after-greylisting`.
+//!
+//! 1. One recipient at a time is the *probe*. It is retried at each step, except those at which the
+//!    server has already refused other mail. The others wait for the last step.
+//! 2. Once the server lets a retry pass, the others are *released*: they become due at that age.
+//! 3. Later mail waits for the age that has worked, while a probe tests whether a lower one works
+//!    too. If results contradict each other, the latest one counts.
 
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
+use convoy_base::id::QueueName;
 use convoy_base::serial::Mutex;
+use tokio::sync::Notify;
 
 use crate::bounded_map::BoundedMap;
+use crate::outcome::judge::Deferral;
+use crate::outcome::retry::INACCURACY;
 
-/// A server's delay is learned again after this long, in case it has become shorter.
-const LIFETIME: Duration = Duration::from_secs(24 * 3600);
-/// The stored time of a first attempt is that of its commit, so ages can be this much too low.
-const INACCURACY: Duration = Duration::from_millis(250);
 /// No lower age is tested once the delay is known to within this part of it.
 const PRECISION_DIVISOR: u32 = 4;
 /// A recipient that is so many times as old as the last step has waited for other reasons too, and
 /// says nothing about the delay.
 const STALE_FACTOR: u32 = 2;
+/// A probe that is this late has been deleted, paused or moved, and another takes its place.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many queues a server's acceptance releases. Further ones wait for the last step.
+const QUEUES_MAX: usize = 256;
+
+/// The time after which a delay is learned again. Greylisting is a setting of the server, whereas
+/// the other deferrals may come from an outage.
+const fn lifetime(kind: Deferral) -> Duration {
+    Duration::from_hours(if matches!(kind, Deferral::Greylisting) { 24 } else { 1 })
+}
+
+/// A server's address, and the kind of its deferrals.
+type Key = (IpAddr, Deferral);
 
 /// The bounds on one server's delay.
 #[derive(Debug)]
 struct Delay {
     refused_at: Duration,
     accepted_at: Option<Duration>,
-    /// When the recipient that tests a lower age is due.
-    tested_until: Instant,
+    /// The age and the time at which the probe is due.
+    probe: Option<(Duration, Instant)>,
+    /// The queues in which mail has waited for the probe.
+    queues: HashSet<QueueName>,
     expires: Instant,
 }
 
-/// The delays of the servers that have greylisted mail from this node.
+/// The delays of the servers that have deferred mail from this node.
 #[derive(Debug, Default)]
-pub(crate) struct Greylists(Mutex<BoundedMap<IpAddr, Delay>>);
+pub(crate) struct Greylists {
+    delays: Mutex<BoundedMap<Key, Delay>>,
+    /// The age at which the waiting mail of a queue is to become due.
+    releases: Mutex<HashMap<(QueueName, Deferral), Duration>>,
+    has_releases: Notify,
+}
 
 impl Greylists {
-    /// Records that `server` has greylisted a recipient at `age`, and returns how long that should
-    /// wait. `None` if no age of `steps` is left and none is known to work.
+    /// Records that a server has deferred a recipient at `age`, and returns how long that should
+    /// wait. `None` if no step is left and no age is known to work.
     pub(crate) fn refused(
         &self,
-        server: IpAddr,
+        (key, queue): (Key, &QueueName),
         age: Duration,
         steps: &[Duration],
         now: Instant,
@@ -56,46 +81,72 @@ impl Greylists {
         let new = || Delay {
             refused_at: Duration::ZERO,
             accepted_at: None,
-            tested_until: now,
-            expires: now + LIFETIME,
+            probe: None,
+            queues: HashSet::new(),
+            expires: now + lifetime(key.1),
         };
-        let mut all = self.0.lock();
-        let delay = all.get_or_insert_with(server, new);
+        let mut all = self.delays.lock();
+        let delay = all.get_or_insert_with(key, new);
         if delay.expires <= now {
             *delay = new();
         }
         delay.refused_at = delay.refused_at.max(reached);
         delay.accepted_at.take_if(|accepted_at| *accepted_at <= reached);
-        let next = match delay.accepted_at {
-            None => steps.iter().copied().find(|step| *step > delay.refused_at).unwrap_or(last),
-            Some(accepted_at) => {
-                let unknown = accepted_at.saturating_sub(delay.refused_at);
-                let is_vague = unknown > first.max(accepted_at / PRECISION_DIVISOR);
-                let lower = accepted_at - unknown / 2;
-                if is_vague && delay.tested_until <= now {
-                    delay.tested_until = now + (lower - age);
-                    lower
-                } else {
-                    accepted_at
-                }
-            }
-        };
+        delay.probe.take_if(|(at, due)| *at <= reached || *due + PROBE_TIMEOUT <= now);
+        let step = steps.iter().copied().find(|step| *step > delay.refused_at);
+        let test = delay.accepted_at.map_or(step, |accepted_at| {
+            let unknown = accepted_at.saturating_sub(delay.refused_at);
+            let middle = accepted_at - unknown / 2;
+            let is_vague = unknown > first.max(accepted_at / PRECISION_DIVISOR);
+            is_vague.then(|| step.map_or(middle, |step| step.min(middle)))
+        });
+        if let (Some(at), None) = (test, delay.probe) {
+            delay.probe = Some((at, now + (at - age)));
+            return Some(at - age);
+        }
+        if delay.queues.len() < QUEUES_MAX && !delay.queues.contains(queue) {
+            delay.queues.insert(queue.clone());
+        }
+        let next = delay.accepted_at.unwrap_or(last);
         (next > reached).then(|| next - age)
     }
 
-    /// Records that `server` has accepted a greylisted recipient at `age`.
-    pub(crate) fn accepted(&self, server: IpAddr, age: Duration) {
-        if let Some(delay) = self.0.lock().get_mut(&server) {
-            delay.accepted_at = Some(delay.accepted_at.map_or(age, |known| known.min(age)));
+    /// Records that a server has let a deferred recipient pass at `age`.
+    pub(crate) fn accepted(&self, (key, queue): (Key, &QueueName), age: Duration) {
+        let mut all = self.delays.lock();
+        // The probe may have been refused by another host of its domain, or from another node.
+        let mut queues = vec![queue.clone()];
+        if let Some(delay) = all.get_mut(&key) {
+            let known = delay.accepted_at;
+            delay.accepted_at = Some(known.map_or(age, |known| known.min(age)));
+            delay.probe.take_if(|(at, _)| *at <= age + INACCURACY && age < *at + PROBE_TIMEOUT);
             if delay.refused_at >= age {
                 delay.refused_at = Duration::ZERO;
             }
+            // A release reads all deferred mail of its queues, so it must gain something.
+            if known.is_some_and(|known| age + known / (2 * PRECISION_DIVISOR) >= known) {
+                return;
+            }
+            queues.extend(delay.queues.iter().cloned());
         }
+        drop(all);
+        let mut releases = self.releases.lock();
+        for queue in queues {
+            let lowest = releases.entry((queue, key.1)).or_insert(age);
+            *lowest = age.min(*lowest);
+        }
+        self.has_releases.notify_one();
     }
 
-    /// Whether `server` is known to greylist for longer than `age`.
-    pub(crate) fn outlasts(&self, server: IpAddr, age: Duration) -> bool {
-        self.0.lock().get(&server).is_some_and(|delay| delay.refused_at > age)
+    /// Waits for releases, and takes them.
+    pub(crate) async fn releases(&self) -> HashMap<(QueueName, Deferral), Duration> {
+        self.has_releases.notified().await;
+        std::mem::take(&mut self.releases.lock())
+    }
+
+    /// Whether a server is known to defer mail for longer than `age`.
+    pub(crate) fn outlasts(&self, key: Key, age: Duration) -> bool {
+        self.delays.lock().get(&key).is_some_and(|delay| delay.refused_at > age)
     }
 }
 
@@ -104,31 +155,48 @@ mod tests {
     use std::collections::BTreeSet;
 
     use convoy_base::clock::monotonic;
+    use convoy_config::Config;
 
     use super::*;
 
-    const SERVER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
-    const STEPS: [Duration; 3] = [seconds(5), seconds(60), seconds(300)];
+    const SERVER: Key = (IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), Deferral::Greylisting);
     const RETRY_AFTER: Duration = seconds(600);
 
     const fn seconds(count: u64) -> Duration {
         Duration::from_secs(count)
     }
 
+    fn queue() -> QueueName {
+        QueueName { domain: "a.test".into(), vmta: "{default}".into() }
+    }
+
+    fn default_steps() -> Vec<Duration> {
+        Config::from_text("").unwrap().queue("a.test", "{default}").retry_after_greylisting.clone()
+    }
+
     /// Sends a recipient every 10 s to a server that greylists for `delay`. Returns, for each, the
     /// age at which it was accepted and its number of attempts.
-    fn run(table: &Greylists, delay: Duration, start: Instant) -> Vec<(Duration, u32)> {
-        let first = |n: usize| seconds(10 * n as u64);
+    fn run(
+        table: &Greylists,
+        steps: &[Duration],
+        delay: Duration,
+        start: Instant,
+    ) -> Vec<(Duration, u32)> {
+        let (first, queue) = (|n: usize| seconds(10 * n as u64), queue());
         let mut due: BTreeSet<_> = (0..600).map(|n| (first(n), n)).collect();
         let mut results = vec![(Duration::ZERO, 0); due.len()];
         while let Some((at, n)) = due.pop_first() {
             let age = at - first(n);
             results[n] = (age, results[n].1 + 1);
             if age >= delay {
-                table.accepted(SERVER, age);
+                table.accepted((SERVER, &queue), age);
             } else {
-                let wait = table.refused(SERVER, age, &STEPS, start + at);
+                let wait = table.refused((SERVER, &queue), age, steps, start + at);
                 due.insert((at + wait.unwrap_or(RETRY_AFTER).min(RETRY_AFTER), n));
+            }
+            for (_, age) in table.releases.lock().drain() {
+                let release = |(old, n): (Duration, usize)| (old.min(at.max(first(n) + age)), n);
+                due = due.into_iter().map(release).collect();
             }
         }
         results
@@ -136,39 +204,48 @@ mod tests {
 
     fn assert_learned(results: &[(Duration, u32)], delay: Duration) {
         for (age, attempts) in &results[500..] {
-            assert!(*age <= (delay * 4 / 3).max(delay + STEPS[0]), "{age:?} for {delay:?}");
+            assert!(*age <= (delay * 4 / 3).max(delay + seconds(5)), "{age:?} for {delay:?}");
             assert_eq!(*attempts, 2, "{delay:?}");
         }
     }
 
     #[test]
-    fn any_delay_is_learned_with_few_wasted_attempts() {
-        for delay in (1..=580).step_by(7).map(seconds) {
-            let results = run(&Greylists::default(), delay, monotonic());
+    fn all_mail_passes_soon_after_any_delay_and_only_probes_waste_attempts() {
+        let steps = default_steps();
+        for delay in (1..=600).step_by(7).map(seconds) {
+            let results = run(&Greylists::default(), &steps, delay, monotonic());
             assert_learned(&results, delay);
             let wasted: u32 = results.iter().map(|(_, attempts)| attempts - 2).sum();
-            assert!(wasted <= 100, "{wasted} of 600 for {delay:?}");
-            assert!(results.iter().all(|(age, _)| *age <= delay + RETRY_AFTER), "{delay:?}");
+            assert!(wasted <= 20, "{wasted} of 600 for {delay:?}");
+            let bound = delay * 5 / 4 + seconds(15);
+            assert!(results.iter().all(|(age, _)| *age <= bound), "{delay:?}");
+        }
+    }
+
+    #[test]
+    fn a_delay_between_written_steps_is_narrowed() {
+        for delay in (1..=580).step_by(29).map(seconds) {
+            let steps = [5, 60, 300].map(seconds);
+            assert_learned(&run(&Greylists::default(), &steps, delay, monotonic()), delay);
         }
     }
 
     #[test]
     fn a_longer_delay_is_followed_at_once_and_a_shorter_one_within_a_day() {
-        let (table, start) = (Greylists::default(), monotonic());
+        let (table, steps, start) = (Greylists::default(), default_steps(), monotonic());
         for (delay, hours) in [(60, 0), (240, 2), (30, 25)] {
-            let results = run(&table, seconds(delay), start + seconds(hours * 3600));
+            let results = run(&table, &steps, seconds(delay), start + seconds(hours * 3600));
             assert_learned(&results, seconds(delay));
         }
     }
 
     #[test]
-    fn a_recipient_that_is_never_accepted_does_not_end_the_early_retries_of_others() {
-        let (table, now) = (Greylists::default(), monotonic());
-        assert_eq!(table.refused(SERVER, seconds(7200), &STEPS, now), None);
-        assert_eq!(table.refused(SERVER, Duration::ZERO, &STEPS, now), Some(STEPS[0]));
-        assert_learned(&run(&table, seconds(60), now), seconds(60));
-        assert_eq!(table.refused(SERVER, seconds(7800), &STEPS, now), None);
-        assert!(table.refused(SERVER, Duration::ZERO, &STEPS, now) <= Some(seconds(80)));
-        assert_eq!(table.refused(SERVER, Duration::ZERO, &[], now), None);
+    fn a_lost_or_hopeless_probe_does_not_end_the_early_retries_of_others() {
+        let (table, steps, now) = (Greylists::default(), default_steps(), monotonic());
+        let refused = |age, at| table.refused((SERVER, &queue()), seconds(age), &steps, at);
+        assert_eq!(refused(7200, now), None);
+        assert_eq!([refused(0, now), refused(0, now)], [Some(steps[0]), Some(RETRY_AFTER)]);
+        assert_eq!(refused(0, now + seconds(60)), Some(steps[0]));
+        assert_eq!(table.refused((SERVER, &queue()), Duration::ZERO, &[], now), None);
     }
 }

@@ -86,6 +86,8 @@ fn judge(recent: &VecDeque<Setback>, new: Setback) -> Finding {
         Finding::PossibleLimit
     } else if new.is_silent && recent.iter().any(|old| old.is_silent) {
         Finding::Throttling
+    } else if new.carried > 0 {
+        Finding::PossibleLimit
     } else {
         Finding::Isolated
     }
@@ -121,7 +123,8 @@ mod tests {
             (&[(0, 1), (0, 2)], true, Throttling),
             (&[(0, 0), (0, 0)], true, Throttling),
             (&[(3, 1), (5, 2)], true, Throttling),
-            (&[(3, 1), (5, 2)], false, Isolated),
+            (&[(3, 1)], false, PossibleLimit),
+            (&[(3, 1), (5, 2)], false, PossibleLimit),
             (&[(3, 1), (0, 1), (0, 1)], true, SameMessage),
             (&[(1, 1), (1, 2), (1, 1)], false, SameMessage),
             (&[(1, 1), (1, 1), (1, 2), (1, 3), (1, 4)], false, PossibleLimit),
@@ -130,7 +133,7 @@ mod tests {
             (&[(4, 1), (4, 2), (4, 3)], true, Limit),
             (&[(4, 1), (4, 2), (4, 3)], false, Limit),
             // Every fifth message is refused, on a new connection too.
-            (&[(4, 1), (4, 2), (0, 2), (4, 3)], false, Isolated),
+            (&[(4, 1), (4, 2), (0, 2), (4, 3)], false, PossibleLimit),
             (&[(0, 1), (4, 2), (4, 3), (4, 4)], true, PossibleLimit),
         ] {
             let (table, at) = (Setbacks::default(), monotonic());
@@ -147,7 +150,7 @@ mod tests {
     #[test]
     fn only_connections_that_follow_each_other_establish_a_limit() {
         let (table, start) = (Setbacks::default(), monotonic());
-        for (round, first) in [(0, Isolated), (1, PossibleLimit), (2, Limit)] {
+        for (round, first) in [(0, PossibleLimit), (1, PossibleLimit), (2, Limit)] {
             let opened_at = start + Duration::from_secs(2 * round);
             let at = opened_at + Duration::from_secs(1);
             let setback = Setback { at, opened_at, carried: 2, message: None, is_silent: false };

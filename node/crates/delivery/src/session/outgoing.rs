@@ -59,6 +59,12 @@ pub(crate) struct LoadedBatch {
 }
 
 impl LoadedBatch {
+    /// Whether a deferral of unknown cause may be the greylisting of this recipient.
+    pub(crate) fn is_probed(&self, i: usize, settings: &DomainSettings) -> bool {
+        let age = self.waiting[i].first_attempt_at.map(|at| Timestamp::now().since(at));
+        crate::outcome::retry::is_probed(settings, age.unwrap_or_default())
+    }
+
     /// Rewrites a stored message for sending through `vmta`.
     pub(super) fn new(
         (config, settings): (&Config, &DomainSettings),

@@ -36,7 +36,8 @@ pub(super) fn facts<'a>(
         provider: &session.queue.domain,
         mta,
         echoes,
-        is_retry: session.failures > 0,
+        is_retry: session.failures > 0
+            && !crate::outcome::retry::is_queue_probed(&session.settings, session.failures),
         disabled_before: None,
         transaction: None,
     }

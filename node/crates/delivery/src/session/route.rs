@@ -333,7 +333,9 @@ pub(crate) fn keep_source_if_greylisted(
     failure: &QueueFailure,
     source: Option<IpAddr>,
 ) {
-    if greylisting::keeps_source(&failure.verdict, session.failures.saturating_add(1)) {
+    let is_probed = crate::outcome::retry::is_queue_probed(&session.settings, session.failures);
+    let attempts = if is_probed { 1 } else { session.failures.saturating_add(1) };
+    if greylisting::keeps_source(&failure.verdict, attempts) {
         let preference = Preference { source, ..Preference::default() };
         session.memory(|it| it.preference = Some(preference));
     }

@@ -43,10 +43,9 @@ async fn a_stated_limit_on_messages_costs_no_deferral_and_no_rate() {
 
 #[actix_rt::test]
 async fn a_failure_that_recurs_after_the_same_number_of_messages_is_a_limit() {
-    // A connection that stays open is left after three deferrals, which only happens once.
-    for (reply, deferred) in [("421 4.3.2 enough", 0), ("451 4.3.0 not now", 3)] {
+    for reply in ["421 4.3.2 enough", "451 4.3.0 not now"] {
         let (sink, site) = limited(reply, SHAPED, 16).await;
-        assert_eq!(sink.messages().len(), 16 - deferred, "{reply}");
+        assert_eq!(sink.messages().len(), 16, "{reply}");
         assert_eq!(reported(&site), (0, 3), "{reply}");
     }
     // Without pipelining, the close cannot cause a reset that destroys an earlier reply.

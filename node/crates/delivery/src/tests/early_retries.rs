@@ -32,7 +32,7 @@ async fn waits(reply: &'static str, settings: &str) -> Vec<Option<u64>> {
 }
 
 #[actix_rt::test]
-async fn only_a_recognised_cause_shortens_the_wait_and_a_written_one_wins() {
+async fn a_cause_that_may_pass_shortens_the_wait_and_a_written_one_wins() {
     let both = format!("{EARLY}\n {SHAPED}");
     for (reply, settings, expected) in [
         (GREYLISTED, EARLY, [Some(5), Some(55), Some(240)]),
@@ -40,7 +40,8 @@ async fn only_a_recognised_cause_shortens_the_wait_and_a_written_one_wins() {
         (THROTTLED, &both, [Some(30), Some(120), None]),
         (THROTTLED, "adaptive-shaping no", [None; 3]),
         (THROTTLED, "retry-recipients-after 10m", [None; 3]),
-        ("451 4.3.0 Local error", &both, [None; 3]),
+        ("451 4.3.0 Local error", &both, [Some(5), Some(55), Some(240)]),
+        ("451 4.3.0 Local error", "retry-after 11m", [None; 3]),
         ("452 4.2.2 Mailbox full", &both, [None; 3]),
     ] {
         assert_eq!(waits(reply, settings).await, expected, "{reply} with {settings}");

@@ -286,7 +286,8 @@ impl<'a> Tally<'a> {
             open.last.as_ref().filter(|it| open.attempts > 0 || it.status != Status(4, 0, 0))
         {
             let waited_s = now.since(open.first_attempt_at.unwrap_or(received)).as_secs();
-            self.deferred.push(stuck::Deferred { reply: last.reply.clone(), waited_s, weight });
+            let (reply, status) = (last.reply.clone(), last.status);
+            self.deferred.push(stuck::Deferred { reply, status, waited_s, weight });
         }
         let end = match &envelope.schedule {
             Some(schedule) => schedule.end(),

@@ -27,14 +27,17 @@ pub(super) const TABLE: &[Directive] = &[
         .example("retry-after-dns-error 1m")
         .doc("How long the queue waits after the domain's DNS records could not be looked up."),
     Directive::new("retry-after-greylisting", DOMAIN, TIMES)
-        .default("3s,1m,5m")
+        .default("3s,15s,30s,45s,1m,80s,100s,2m,150s,3m,210s,4m,5m,6m,7m,8m,10m")
         .since("convoy 0.6")
         .example("retry-after-greylisting 1m,5m")
         .doc(
-            "When to retry greylisted mail, counted from its first attempt. Convoy learns each \
-             server's delay, and then skips the times that are too early for it. A retry is never \
-             later than retry-after would make it. With an empty string, only retry-after \
-             applies. The default is not used if retry-recipients-after is set.",
+            "When to retry greylisted mail, counted from its first attempt. One message for each \
+             server is retried at these times, and the others follow once it is accepted. Convoy \
+             learns the server's delay, and then skips the times that are too early for it. As \
+             long as retry-after begins with its default, the same applies to a 450 or 451 whose \
+             cause is unknown. A retry is never later than retry-after would make it. With an \
+             empty string, only retry-after applies. The default is not used if \
+             retry-recipients-after is set.",
         ),
     Directive::new("retry-after-throttling", DOMAIN, TIMES)
         .default("30s,1m,2m,5m")

@@ -62,7 +62,9 @@ fn encode(
         return None;
     }
     let used = sources.iter().position(|source| source.address == used)?;
-    let position = (used + usize::from(!keeps_source(verdict, attempts))) % sources.len();
+    let is_probed = verdict.early_retry.is_some() && verdict.throttle.is_none();
+    let stays = is_probed || keeps_source(verdict, attempts);
+    let position = (used + usize::from(!stays)) % sources.len();
     let period = period_ms(sources);
     Some(Timestamp(at.0 + (period + position as u64 - at.0 % period) % period))
 }

@@ -1,15 +1,14 @@
-//! Shortens the wait of recipients that the server will accept soon: those that were greylisted, and
-//! those that were throttled while adaptive shaping sets the pace.
+//! Shortens the wait of recipients that the server may accept soon: those that were greylisted or
+//! deferred for an unknown cause, and those that were throttled while adaptive shaping sets the pace.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
-use convoy_config::model::reply_table::Cause;
 use convoy_message::Class;
 
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::judge::Verdict;
+use crate::outcome::judge::{Deferral, Verdict};
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
 
@@ -25,21 +24,24 @@ pub(super) fn apply(
     let server = || path.destination_ip.parse::<IpAddr>().ok();
     let is_backoff = || shared.backoff.is_backoff(&session.queue, &session.settings);
     for (i, verdict) in verdicts {
-        let age = || greylisted_for(session, loaded, *i);
-        match verdict.outcome.class {
-            Class::Delivered => {
-                if let Some((age, server)) = age().and_then(|age| Some((age, server()?))) {
-                    shared.schedule.greylists.accepted(server, age);
+        let (greylists, queue) = (&shared.schedule.greylists, &session.queue);
+        match (verdict.outcome.class, verdict.probed_as(&session.settings)) {
+            // A server refuses an unknown user only after the greylisting.
+            (Class::Delivered | Class::Bounced, _) if !verdict.outcome.reply.is_empty() => {
+                if let Some((kind, age)) = last_deferral(session, loaded, *i)
+                    && let Some(server) = server()
+                {
+                    greylists.accepted(((server, kind), queue), age);
                 }
             }
-            Class::Deferred if is_backoff() => {}
-            Class::Deferred if verdict.reading.cause == Cause::Greylisting => {
+            (Class::Deferred, _) if is_backoff() => {}
+            (_, Some(kind)) => {
                 let steps = &session.settings.retry_after_greylisting;
-                let (greylists, age) = (&shared.schedule.greylists, age().unwrap_or_default());
-                verdict.early_retry =
-                    server().and_then(|it| greylists.refused(it, age, steps, monotonic()));
+                let age = last_deferral(session, loaded, *i).map(|it| it.1).unwrap_or_default();
+                let refused = |it| greylists.refused(((it, kind), queue), age, steps, monotonic());
+                verdict.early_retry = server().and_then(refused);
             }
-            Class::Deferred
+            (Class::Deferred, None)
                 if verdict.throttle.is_some()
                     && shared.shaping.interval(&session.settings).is_some() =>
             {
@@ -51,10 +53,14 @@ pub(super) fn apply(
     }
 }
 
-/// The time since a recipient's first attempt, if its last one was greylisted.
-fn greylisted_for(session: &SessionContext, loaded: &LoadedBatch, i: usize) -> Option<Duration> {
+/// The kind of a recipient's last deferral if it is probed, and the time since its first attempt.
+fn last_deferral(
+    session: &SessionContext,
+    loaded: &LoadedBatch,
+    i: usize,
+) -> Option<(Deferral, Duration)> {
     let waiting = &loaded.waiting[i];
     let (last, first_attempt_at) = waiting.last.as_ref().zip(waiting.first_attempt_at)?;
-    let cause = session.config.read_reply(&last.reply, &loaded.echoes(i..i + 1)).cause;
-    (cause == Cause::Greylisting).then(|| Timestamp::now().since(first_attempt_at))
+    let verdict = Verdict::recalled(&session.config, last.clone(), &loaded.echoes(i..i + 1));
+    Some((verdict.probed_as(&session.settings)?, Timestamp::now().since(first_attempt_at)))
 }

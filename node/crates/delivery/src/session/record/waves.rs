@@ -210,7 +210,12 @@ impl Sent<'_> {
                 || actions.disable_source.is_some();
             let weight = if stops { FAILURES.div_ceil(2) } else { 1 };
             let failures = vec![self.failure(i, verdict, Fault::Other); weight];
-            waves.add(self.sum(mail, 0, failures));
+            // A probe tests the receiver already, and a hold would delay the first attempts that
+            // start a greylisting delay. So only the origin is in question.
+            let settings = &self.session.settings;
+            let is_held =
+                verdict.probed_as(settings).is_some() && self.loaded.is_probed(i, settings);
+            waves.add(Attempts { is_held, ..self.sum(mail, 0, failures) });
         }
     }
 

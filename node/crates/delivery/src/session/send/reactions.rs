@@ -12,7 +12,7 @@ use convoy_config::model::reply_table::{Cause, Scope};
 use convoy_smtp::client::{Failure, Phase, RcptResult};
 
 use super::verdicts::{self, Transacted};
-use crate::outcome::judge::{Effect, Verdict};
+use crate::outcome::judge::{Deferral, Effect, Verdict};
 use crate::schedule::setbacks::Finding;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
@@ -122,18 +122,25 @@ fn obey_stated_limit(link: &mut SmtpConnection, verdicts: &mut [Verdict]) {
 }
 
 /// Ends a connection that may be greylisted as a whole. postscreen refuses all mail on a new client's
-/// first connection, with a status about the mail system, and accepts it on the next.
+/// first connection, with a status about the mail system, and accepts it on the next. A refusal in
+/// unknown words may also be a limit on the messages of a connection.
 fn leave_after_greylisting(
     session: &SessionContext,
     link: &mut SmtpConnection,
     verdicts: &[Verdict],
 ) {
-    let is_early = |it: &&Verdict| it.reading.cause == Cause::Greylisting && it.phase != Phase::End;
-    if let Some(verdict) = verdicts.iter().find(is_early)
+    let is_early = |it: &&Verdict| it.phase != Phase::End || it.reading.cause == Cause::Unknown;
+    let probed = |it: &Verdict| Some((it.probed_as(&session.settings)?, it.outcome.status.1 == 3));
+    if let Some((kind, blames_system)) = verdicts.iter().filter(is_early).find_map(probed)
         && let Some(first) = session.settings.retry_after_greylisting.first()
     {
-        let is_long = session.shared.schedule.greylists.outlasts(link.host.ip(), *first);
-        link.scope.is_single_use |= verdict.outcome.status.1 == 3 || !is_long;
+        let is_long = session.shared.schedule.greylists.outlasts((link.host.ip(), kind), *first);
+        let before = link.scope.refusals_in_a_row;
+        link.scope.is_single_use |= match kind {
+            Deferral::Greylisting => blames_system || !is_long,
+            // A single refusal may concern only its mailbox.
+            Deferral::Unknown => before > 0 && (link.transfers > before || !is_long),
+        };
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) fn of_recipients(
             return judge_one(session, link, loaded, result, &Echoes::default(), None);
         }
         let of = transaction(session, link, (loaded, i), has_sent_dot);
-        let key = (of, loaded.waiting[i].attempts > 0);
+        let key = (of, loaded.waiting[i].attempts > 0 && !loaded.is_probed(i, &session.settings));
         let mut judge = |echoes| judge_one(session, link, loaded, result, &echoes, Some(key));
         match result {
             _ if refusal(result).is_none() => judge(Echoes::default()),
