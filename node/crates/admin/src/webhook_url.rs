@@ -20,7 +20,9 @@ pub(crate) fn url(text: &str) -> Result<WebUrl, String> {
     }
 }
 
-/// A URL without its query and the tokens in its path, which may be secrets.
+/// A URL without its path and query, since any part of them may be a secret.
 pub(crate) fn masked_url(text: &str) -> String {
-    url(text).map_or_else(|_| "***".to_owned(), |url| url.to_string())
+    let Ok(url) = url(text) else { return "***".to_owned() };
+    let path = if url.path == "/" { "/" } else { "/********" }.to_owned();
+    WebUrl { path, ..url }.to_string()
 }

@@ -40,7 +40,7 @@ struct Webhook {
     updated_at: Time,
     /// Null for a global webhook.
     tenant: Option<String>,
-    /// Without its query and the tokens in its path, unless the key may change the webhook.
+    /// Without its path and query, unless the key may change the webhook.
     url: String,
     /// The types of record that are posted. Empty means all.
     events: Vec<String>,

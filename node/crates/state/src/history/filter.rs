@@ -1,7 +1,7 @@
 //! Searches for the mail of a user, and for the events behind a figure of a report.
 
 use convoy_proto::accounting::RecipientEvent;
-use convoy_proto::lookups::{EventFilter, Outcome};
+use convoy_proto::lookups::{Dimension, EventFilter, Outcome};
 
 use super::term::{Field, Term};
 use crate::statistics::{DAY_MS, Facts, HOUR_MS};
@@ -31,8 +31,15 @@ pub(super) fn time_term(filter: &EventFilter, since_ms: u64) -> Option<Term> {
 
 /// Whether an event meets those conditions of a filter that have no term.
 pub(super) fn matches(filter: &EventFilter, event: &RecipientEvent) -> bool {
-    let EventFilter { status, lacks, until_ms, slower_than_ms, .. } = filter;
-    if status.is_empty() && lacks.is_empty() && *until_ms == 0 && *slower_than_ms == 0 {
+    let EventFilter { status, until_ms, slower_than_ms, .. } = filter;
+    // Mail that has had no attempt has a job and a tenant too.
+    let is_lacking = |dimension| match dimension {
+        Dimension::Tenant => event.tenant.is_empty() && !event.id.is_empty(),
+        Dimension::Job => event.job.is_empty() && !event.id.is_empty(),
+        _ => false,
+    };
+    if status.is_empty() && filter.lacks().all(is_lacking) && *until_ms == 0 && *slower_than_ms == 0
+    {
         return true;
     }
     Facts::of(event).is_some_and(|facts| {

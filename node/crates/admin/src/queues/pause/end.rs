@@ -5,7 +5,7 @@ use convoy_proto::format;
 use convoy_proto::objects::{Pause, PauseNote, PauseTarget};
 use convoy_proto::pauses::PauseType::{self, Job, Queue, SuspendedTenant, Tenant, TenantJob};
 use convoy_state::meta::model::{Change, ChangeOutcome};
-use convoy_state::meta::queue_pattern::{QueuePattern, jobs_overlap};
+use convoy_state::meta::queue_pattern::{QueuePattern, jobs_overlap, matches};
 use tonic::Status;
 
 use super::list;
@@ -32,7 +32,7 @@ pub(crate) async fn named(ports: &Ports, asked: Pause) -> Result<SwitchReply, St
         Some(pause) => end(ports, pause).await?,
         None => false,
     };
-    let remaining = others.iter().filter(|it| overlaps(&asked, it));
+    let remaining = others.iter().filter(|it| overlaps(own.first().unwrap_or(&asked), it));
     let describe = |it: &Pause| match it.target() {
         PauseTarget::SuspendedTenant => format!("the suspension of {}", it.name),
         _ => format!("the pause of {} {}", format::pause_kind(it), format::paused_name(it)),
@@ -46,7 +46,7 @@ pub(crate) async fn named(ports: &Ports, asked: Pause) -> Result<SwitchReply, St
 
 /// Whether `other` stops some of the mail that `ended` has stopped.
 fn overlaps(ended: &Pause, other: &Pause) -> bool {
-    let is_pattern = !other.note.as_ref().is_some_and(PauseNote::names_one_job);
+    let is_exact = |it: &Pause| it.note.as_ref().is_some_and(PauseNote::names_one_job);
     let shares_tenant =
         ended.tenant.is_none() || other.tenant.is_none() || ended.tenant == other.tenant;
     match PauseType::of(ended).zip(PauseType::of(other)) {
@@ -56,8 +56,12 @@ fn overlaps(ended: &Pause, other: &Pause) -> bool {
         }
         Some((Job | TenantJob, Job | TenantJob)) => {
             shares_tenant
-                && (ended.name == other.name
-                    || is_pattern && jobs_overlap(&ended.name, &other.name))
+                && match (is_exact(ended), is_exact(other)) {
+                    (true, true) => ended.name == other.name,
+                    (true, false) => matches(&other.name, &ended.name),
+                    (false, true) => matches(&ended.name, &other.name),
+                    (false, false) => jobs_overlap(&ended.name, &other.name),
+                }
         }
         Some((TenantJob, Tenant | SuspendedTenant)) => ended.tenant.as_ref() == Some(&other.name),
         Some((Tenant | SuspendedTenant, Tenant | SuspendedTenant)) => ended.name == other.name,

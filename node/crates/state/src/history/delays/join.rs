@@ -131,6 +131,9 @@ fn combined(
 fn applies(pause: &Pause, timeline: &Timeline) -> bool {
     match PauseType::of(pause) {
         Some(PauseType::Tenant | PauseType::SuspendedTenant) => true,
+        Some(PauseType::TenantJob) if pause.note.iter().any(|it| it.names_one_job()) => {
+            pause.name == timeline.job
+        }
         Some(PauseType::Job | PauseType::TenantJob) => {
             wildcard::matches(&pause.name, &timeline.job)
         }
