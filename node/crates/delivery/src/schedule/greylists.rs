@@ -6,7 +6,8 @@
 //! `retry-after-greylisting`.
 //!
 //! 1. One recipient at a time is the *probe*. It is retried at each step, except those at which the
-//!    server has already refused other mail. The others wait for the last step.
+//!    server has already refused other mail. The others wait for the last step. Each partition has
+//!    a probe of its own, because another node may take the partition over.
 //! 2. Once the server lets a retry pass, the others are *released*: they become due at that age.
 //! 3. Later mail waits for the age that has worked, while a probe tests whether a lower one works
 //!    too. If results contradict each other, the latest one counts.
@@ -16,7 +17,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_base::id::QueueName;
+use convoy_base::id::{GroupId, QueueName};
 use convoy_base::serial::Mutex;
 use tokio::sync::Notify;
 
@@ -48,8 +49,10 @@ type Key = (IpAddr, Deferral);
 struct Delay {
     refused_at: Duration,
     accepted_at: Option<Duration>,
-    /// The age and the time at which the probe is due.
-    probe: Option<(Duration, Instant)>,
+    /// The age and the time at which each partition's probe is due.
+    probes: HashMap<GroupId, (Duration, Instant)>,
+    /// The partitions whose mail has passed.
+    passed: HashSet<GroupId>,
     /// The queues in which mail has waited for the probe.
     queues: HashSet<QueueName>,
     expires: Instant,
@@ -69,7 +72,7 @@ impl Greylists {
     /// wait. `None` if no step is left and no age is known to work.
     pub(crate) fn refused(
         &self,
-        (key, queue): (Key, &QueueName),
+        (key, queue, group): (Key, &QueueName, GroupId),
         age: Duration,
         steps: &[Duration],
         now: Instant,
@@ -81,7 +84,8 @@ impl Greylists {
         let new = || Delay {
             refused_at: Duration::ZERO,
             accepted_at: None,
-            probe: None,
+            probes: HashMap::new(),
+            passed: HashSet::new(),
             queues: HashSet::new(),
             expires: now + lifetime(key.1),
         };
@@ -92,7 +96,9 @@ impl Greylists {
         }
         delay.refused_at = delay.refused_at.max(reached);
         delay.accepted_at.take_if(|accepted_at| *accepted_at <= reached);
-        delay.probe.take_if(|(at, due)| *at <= reached || *due + PROBE_TIMEOUT <= now);
+        let is_awaited =
+            |(at, due): &(Duration, Instant)| reached < *at && now < *due + PROBE_TIMEOUT;
+        let has_probe = delay.probes.get(&group).is_some_and(is_awaited);
         let step = steps.iter().copied().find(|step| *step > delay.refused_at);
         let test = delay.accepted_at.map_or(step, |accepted_at| {
             let unknown = accepted_at.saturating_sub(delay.refused_at);
@@ -100,8 +106,8 @@ impl Greylists {
             let is_vague = unknown > first.max(accepted_at / PRECISION_DIVISOR);
             is_vague.then(|| step.map_or(middle, |step| step.min(middle)))
         });
-        if let (Some(at), None) = (test, delay.probe) {
-            delay.probe = Some((at, now + (at - age)));
+        if let (Some(at), false) = (test, has_probe) {
+            delay.probes.insert(group, (at, now + (at - age)));
             return Some(at - age);
         }
         if delay.queues.len() < QUEUES_MAX && !delay.queues.contains(queue) {
@@ -112,19 +118,21 @@ impl Greylists {
     }
 
     /// Records that a server has let a deferred recipient pass at `age`.
-    pub(crate) fn accepted(&self, (key, queue): (Key, &QueueName), age: Duration) {
+    pub(crate) fn accepted(&self, (key, queue, group): (Key, &QueueName, GroupId), age: Duration) {
         let mut all = self.delays.lock();
         // The probe may have been refused by another host of its domain, or from another node.
         let mut queues = vec![queue.clone()];
         if let Some(delay) = all.get_mut(&key) {
             let known = delay.accepted_at;
             delay.accepted_at = Some(known.map_or(age, |known| known.min(age)));
-            delay.probe.take_if(|(at, _)| *at <= age + INACCURACY && age < *at + PROBE_TIMEOUT);
+            delay.probes.retain(|_, (at, _)| age + INACCURACY < *at || *at + PROBE_TIMEOUT <= age);
             if delay.refused_at >= age {
                 delay.refused_at = Duration::ZERO;
             }
             // A release reads all deferred mail of its queues, so it must gain something.
-            if known.is_some_and(|known| age + known / (2 * PRECISION_DIVISOR) >= known) {
+            let is_new = delay.passed.insert(group);
+            if !is_new && known.is_some_and(|known| age + known / (2 * PRECISION_DIVISOR) >= known)
+            {
                 return;
             }
             queues.extend(delay.queues.iter().cloned());
@@ -144,6 +152,11 @@ impl Greylists {
         std::mem::take(&mut self.releases.lock())
     }
 
+    /// Whether a server is known to let mail pass after a delay.
+    pub(crate) fn is_known(&self, key: Key) -> bool {
+        self.delays.lock().get(&key).is_some_and(|delay| delay.accepted_at.is_some())
+    }
+
     /// Whether a server is known to defer mail for longer than `age`.
     pub(crate) fn outlasts(&self, key: Key, age: Duration) -> bool {
         self.delays.lock().get(&key).is_some_and(|delay| delay.refused_at > age)
@@ -160,6 +173,7 @@ mod tests {
     use super::*;
 
     const SERVER: Key = (IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), Deferral::Greylisting);
+    const GROUP: GroupId = GroupId::partition(0);
     const RETRY_AFTER: Duration = seconds(600);
 
     const fn seconds(count: u64) -> Duration {
@@ -189,9 +203,9 @@ mod tests {
             let age = at - first(n);
             results[n] = (age, results[n].1 + 1);
             if age >= delay {
-                table.accepted((SERVER, &queue), age);
+                table.accepted((SERVER, &queue, GROUP), age);
             } else {
-                let wait = table.refused((SERVER, &queue), age, steps, start + at);
+                let wait = table.refused((SERVER, &queue, GROUP), age, steps, start + at);
                 due.insert((at + wait.unwrap_or(RETRY_AFTER).min(RETRY_AFTER), n));
             }
             for (_, age) in table.releases.lock().drain() {
@@ -240,12 +254,24 @@ mod tests {
     }
 
     #[test]
+    fn a_partition_that_is_taken_over_brings_its_probe_and_is_released() {
+        let (table, steps, queue) = (Greylists::default(), default_steps(), queue());
+        let all = [0, 1].map(|n| (SERVER, &queue, GroupId::partition(n)));
+        let waits = all.map(|it| table.refused(it, Duration::ZERO, &steps, monotonic()));
+        assert_eq!(waits, [Some(steps[0]); 2]);
+        for (mail, releases) in [(all[0], 1), (all[0], 0), (all[1], 1)] {
+            table.accepted(mail, steps[0]);
+            assert_eq!(table.releases.lock().drain().count(), releases);
+        }
+    }
+
+    #[test]
     fn a_lost_or_hopeless_probe_does_not_end_the_early_retries_of_others() {
         let (table, steps, now) = (Greylists::default(), default_steps(), monotonic());
-        let refused = |age, at| table.refused((SERVER, &queue()), seconds(age), &steps, at);
+        let refused = |age, at| table.refused((SERVER, &queue(), GROUP), seconds(age), &steps, at);
         assert_eq!(refused(7200, now), None);
         assert_eq!([refused(0, now), refused(0, now)], [Some(steps[0]), Some(RETRY_AFTER)]);
         assert_eq!(refused(0, now + seconds(60)), Some(steps[0]));
-        assert_eq!(table.refused((SERVER, &queue()), Duration::ZERO, &[], now), None);
+        assert_eq!(table.refused((SERVER, &queue(), GROUP), Duration::ZERO, &[], now), None);
     }
 }

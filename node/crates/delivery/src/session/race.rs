@@ -5,8 +5,8 @@
 //! *rival*. The first TCP connection wins. The other attempts are cancelled before their handshakes
 //! complete, so the whole race counts as one connection against the limits.
 //!
-//! A less preferred host joins the race only if the preferred addresses have recently failed to
-//! answer too.
+//! A less preferred host joins the race only after a delay, which is short if the preferred
+//! addresses have recently failed to answer too.
 
 use std::time::Duration;
 
@@ -29,6 +29,9 @@ const RECHECK_DELAY: Duration = Duration::from_secs(1);
 /// How long an address that has recently been silent has to answer before a less preferred host is
 /// tried. That allows for one lost packet.
 const BACKUP_DELAY: Duration = Duration::from_secs(2);
+/// The same for any other address, which has had four packets by then. It does not apply if
+/// `connect-timeout` is more than twice as long, which it is only if the operator wants to wait.
+const FIRST_BACKUP_DELAY: Duration = Duration::from_secs(10);
 
 /// Connects to `first` or to one of its rivals. Returns `None` if no attempt is left running; the
 /// route has then recorded the failures.
@@ -93,7 +96,10 @@ async fn next_rival<'a>(
     not_before: Instant,
 ) -> (HostAttempt<'a>, Lease) {
     sleep_until(not_before.into()).await;
-    let backups_at = route.were_silent(unanswered).then_some(not_before + BACKUP_DELAY);
+    let is_silent = route.were_silent(unanswered);
+    let delay = if is_silent { BACKUP_DELAY } else { FIRST_BACKUP_DELAY };
+    let is_patient = route.connect_timeout() > 2 * FIRST_BACKUP_DELAY;
+    let backups_at = (is_silent || !is_patient).then_some(not_before + delay);
     loop {
         let pending = backups_at.filter(|at| monotonic() < *at);
         let rivals = route.rivals(unanswered, backups_at.is_some() && pending.is_none());

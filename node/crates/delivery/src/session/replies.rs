@@ -7,9 +7,9 @@ use std::net::IpAddr;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::MessageId;
-use convoy_config::model::reply_table::{Echoes, Throttle};
+use convoy_config::model::reply_table::{Cause, Echoes, Throttle};
 use convoy_config::model::smtp_patterns::ModeAction;
-use convoy_smtp::client::{Failure, RcptResult};
+use convoy_smtp::client::{Failure, Phase, RcptResult};
 
 use super::context::SessionContext;
 use super::inconclusive;
@@ -65,7 +65,11 @@ pub(super) fn judge_and_act(
         // may have the same message.
         return judge(result, &Facts { disabled_before: Some(earlier), ..*facts });
     }
-    if verdict.throttle == Some(Throttle::Connections) {
+    // In whatever words a server refuses to greet, it may mean the connections that it has accepted.
+    let may_be_limit = verdict.phase == Phase::Greeting
+        && (verdict.reading.cause == Cause::Unknown && answer.is_transient())
+        && verdict.pattern.is_none();
+    if verdict.throttle == Some(Throttle::Connections) || may_be_limit {
         verdict.is_at_server_limit = learn_server_limit(session, driver);
     }
     let sighting = Sighting {

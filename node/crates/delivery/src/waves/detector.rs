@@ -195,6 +195,14 @@ impl Detector {
             {
                 return None;
             }
+            // A receiver that has accepted nothing yet may be greylisting in its own words.
+            Fault::Other
+                if attempts.is_held
+                    && refusal.kind.as_ref().is_some_and(|kind| kind.code < 500)
+                    && !self.has_accepted(&mail.provider, now) =>
+            {
+                return None;
+            }
             Fault::Domain => refusal.was_accepted = self.has_accepted(&mail.domain, now),
             // The bounce does not say which way its mail has taken.
             Fault::ByMail => {

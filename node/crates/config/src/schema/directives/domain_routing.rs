@@ -81,8 +81,9 @@ pub(super) const TIMEOUTS: &[Directive] = &[
         .example("connect-timeout 30s")
         .doc(
             "How long to wait for a TCP connection to one address. After 250 ms, the next address \
-             of the same MX preference is tried as well. A less preferred host is tried only when \
-             all of them have failed.",
+             of the same MX preference is tried as well. A less preferred \
+             host joins after 10 seconds, unless this timeout is longer than its default, or \
+             after 2 seconds if all of them have recently been silent.",
         ),
     Directive::new("smtp-greeting-timeout", DOMAIN, TIME)
         .default("5m")

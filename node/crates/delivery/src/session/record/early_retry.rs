@@ -31,14 +31,21 @@ pub(super) fn apply(
                 if let Some((kind, age)) = last_deferral(session, loaded, *i)
                     && let Some(server) = server()
                 {
-                    greylists.accepted(((server, kind), queue), age);
+                    greylists.accepted(((server, kind), queue, loaded.stored.locator.group), age);
                 }
             }
             (Class::Deferred, _) if is_backoff() => {}
             (_, Some(kind)) => {
                 let steps = &session.settings.retry_after_greylisting;
                 let age = last_deferral(session, loaded, *i).map(|it| it.1).unwrap_or_default();
-                let refused = |it| greylists.refused(((it, kind), queue), age, steps, monotonic());
+                let refused = |it| {
+                    greylists.refused(
+                        ((it, kind), queue, loaded.stored.locator.group),
+                        age,
+                        steps,
+                        monotonic(),
+                    )
+                };
                 verdict.early_retry = server().and_then(refused);
             }
             (Class::Deferred, None)

@@ -13,7 +13,7 @@ use convoy_state::blocker::scope_of;
 use convoy_state::model::OpenRecipient;
 
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::judge::{Effect, Greylisting, NodeFault, Verdict};
+use crate::outcome::judge::{Deferral, Effect, Greylisting, NodeFault, Verdict};
 use crate::outcome::retry::LIMITED_DEFERRALS;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
@@ -189,11 +189,16 @@ impl Sent<'_> {
         if verdict.of_reply().is_some() && is_first {
             waves.add(Attempts { deferred: 1, ..self.sum(mail.clone(), 0, Vec::new()) });
         }
+        let settings = &self.session.settings;
+        let is_probed = verdict.probed_as(settings).is_some() && self.loaded.is_probed(i, settings);
+        let greylists =
+            |server| self.session.shared.schedule.greylists.is_known((server, Deferral::Unknown));
         // These replies are the business of shaping and of the retry schedule. After a mailing, the
         // retries of full mailboxes can be all that a healthy node sends.
         let is_expected = verdict.throttle.is_some()
             || verdict.is_excess
             || verdict.greylisting() == Greylisting::Stated
+            || is_probed && self.path.destination_ip.parse().is_ok_and(greylists)
             || verdict.reading.cause == Cause::MailboxFull && !is_first;
         let source = self.path.nodes.and_then(|it| it.source);
         let may_move = waves.hold_all(&self.session.config)
@@ -212,10 +217,7 @@ impl Sent<'_> {
             let failures = vec![self.failure(i, verdict, Fault::Other); weight];
             // A probe tests the receiver already, and a hold would delay the first attempts that
             // start a greylisting delay. So only the origin is in question.
-            let settings = &self.session.settings;
-            let is_held =
-                verdict.probed_as(settings).is_some() && self.loaded.is_probed(i, settings);
-            waves.add(Attempts { is_held, ..self.sum(mail, 0, failures) });
+            waves.add(Attempts { is_held: is_probed, ..self.sum(mail, 0, failures) });
         }
     }
 

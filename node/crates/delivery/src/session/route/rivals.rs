@@ -20,6 +20,10 @@ impl<'a> Route<'a> {
         candidates.iter().all(|one| silent.contains(one.address, monotonic()))
     }
 
+    pub(crate) fn connect_timeout(&self) -> std::time::Duration {
+        self.session.settings.connect_timeout
+    }
+
     /// The untried addresses with the same preference as the `unanswered` ones, or `with_backups`
     /// of any preference. They include those that a limit has refused earlier.
     pub(crate) fn rivals(
