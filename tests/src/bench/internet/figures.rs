@@ -17,20 +17,20 @@ const fn bound(kind: Kind) -> (f64, f64) {
         Kind::SlidingRate | Kind::FixedRate => (1.5, 60.0),
         Kind::ConnectionsAtMail | Kind::ConnectionsAtGreeting => (2.0, 10.0),
         Kind::Hoster | Kind::NamePerCustomer => (2.0, 10.0),
-        // A greylisted one is tried again after about 5 seconds, a minute and five minutes.
-        Kind::ShortGreylisting | Kind::LongGreylisting => (1.2, 15.0),
+        Kind::ShortGreylisting | Kind::LongGreylisting => (1.25, 15.0),
         Kind::Postscreen => (2.0, 10.0),
         Kind::Tarpit => (1.5, 10.0),
-        // A connection attempt times out after 20 seconds.
-        Kind::SilentPrimary => (2.0, 22.0),
+        // The backup MX is tried after ten seconds.
+        Kind::SilentPrimary => (1.25, 15.0),
         Kind::MessagesPerConnection | Kind::Microsoft365 | Kind::BrokenTls => (2.0, 3.0),
         Kind::ClosedPrimary | Kind::Healthy | Kind::Home => (2.0, 1.0),
     }
 }
 
 /// The bounds per delivered message.
-const MAX_ATTEMPTS: f64 = 1.3;
-const MAX_THROTTLED: f64 = 0.04;
+const MAX_ATTEMPTS: f64 = 1.25;
+/// Adaptive shaping does not learn a rate limit that is stated in unknown words.
+const MAX_THROTTLED: f64 = 0.08;
 
 /// What a sender has achieved. A message that has not arrived counts as arriving at the end.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

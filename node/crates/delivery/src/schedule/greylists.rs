@@ -6,8 +6,9 @@
 //! `retry-after-greylisting`.
 //!
 //! 1. One recipient at a time is the *probe*. It is retried at each step, except those at which the
-//!    server has already refused other mail. The others wait for the last step. Each partition has
-//!    a probe of its own, because another node may take the partition over.
+//!    server has already refused other mail. The others wait for the last step. Each other
+//!    partition has a *deputy*, which is retried at a few ages only. It becomes a probe if another
+//!    node has taken the partition over.
 //! 2. Once the server lets a retry pass, the others are *released*: they become due at that age.
 //! 3. Later mail waits for the age that has worked, while a probe tests whether a lower one works
 //!    too. If results contradict each other, the latest one counts.
@@ -32,6 +33,10 @@ const PRECISION_DIVISOR: u32 = 4;
 const STALE_FACTOR: u32 = 2;
 /// A probe that is this late has been deleted, paused or moved, and another takes its place.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The first age of a deputy, and the factor between its ages. It thus wastes at most two attempts
+/// on the usual delay of five minutes.
+const DEPUTY_AGE: Duration = Duration::from_secs(60);
+const DEPUTY_FACTOR: f64 = 2.5;
 /// How many queues a server's acceptance releases. Further ones wait for the last step.
 const QUEUES_MAX: usize = 256;
 
@@ -44,16 +49,24 @@ const fn lifetime(kind: Deferral) -> Duration {
 /// A server's address, and the kind of its deferrals.
 type Key = (IpAddr, Deferral);
 
+#[derive(Debug)]
+struct Probe {
+    /// The age and the time at which it is due.
+    age: Duration,
+    due: Instant,
+    is_deputy: bool,
+}
+
 /// The bounds on one server's delay.
 #[derive(Debug)]
 struct Delay {
     refused_at: Duration,
     accepted_at: Option<Duration>,
-    /// The age and the time at which each partition's probe is due.
-    probes: HashMap<GroupId, (Duration, Instant)>,
+    /// The probe and the deputies.
+    probes: HashMap<GroupId, Probe>,
     /// The partitions whose mail has passed.
     passed: HashSet<GroupId>,
-    /// The queues in which mail has waited for the probe.
+    /// The queues whose mail has been deferred.
     queues: HashSet<QueueName>,
     expires: Instant,
 }
@@ -96,9 +109,9 @@ impl Greylists {
         }
         delay.refused_at = delay.refused_at.max(reached);
         delay.accepted_at.take_if(|accepted_at| *accepted_at <= reached);
-        let is_awaited =
-            |(at, due): &(Duration, Instant)| reached < *at && now < *due + PROBE_TIMEOUT;
-        let has_probe = delay.probes.get(&group).is_some_and(is_awaited);
+        delay
+            .probes
+            .retain(|of, it| (*of != group || reached < it.age) && now < it.due + PROBE_TIMEOUT);
         let step = steps.iter().copied().find(|step| *step > delay.refused_at);
         let test = delay.accepted_at.map_or(step, |accepted_at| {
             let unknown = accepted_at.saturating_sub(delay.refused_at);
@@ -106,14 +119,17 @@ impl Greylists {
             let is_vague = unknown > first.max(accepted_at / PRECISION_DIVISOR);
             is_vague.then(|| step.map_or(middle, |step| step.min(middle)))
         });
-        if let (Some(at), false) = (test, has_probe) {
-            delay.probes.insert(group, (at, now + (at - age)));
-            return Some(at - age);
-        }
+        let next = delay.accepted_at.unwrap_or(last);
+        let is_deputy = delay.probes.values().any(|it| !it.is_deputy);
+        let as_deputy = Some(DEPUTY_AGE.max(age.mul_f64(DEPUTY_FACTOR))).filter(|at| *at < next);
+        let test = if is_deputy { as_deputy.filter(|_| delay.accepted_at.is_none()) } else { test };
         if delay.queues.len() < QUEUES_MAX && !delay.queues.contains(queue) {
             delay.queues.insert(queue.clone());
         }
-        let next = delay.accepted_at.unwrap_or(last);
+        if let Some(at) = test.filter(|_| !is_deputy || !delay.probes.contains_key(&group)) {
+            delay.probes.insert(group, Probe { age: at, due: now + (at - age), is_deputy });
+            return Some(at - age);
+        }
         (next > reached).then(|| next - age)
     }
 
@@ -125,7 +141,7 @@ impl Greylists {
         if let Some(delay) = all.get_mut(&key) {
             let known = delay.accepted_at;
             delay.accepted_at = Some(known.map_or(age, |known| known.min(age)));
-            delay.probes.retain(|_, (at, _)| age + INACCURACY < *at || *at + PROBE_TIMEOUT <= age);
+            delay.probes.retain(|_, it| age + INACCURACY < it.age || it.age + PROBE_TIMEOUT <= age);
             if delay.refused_at >= age {
                 delay.refused_at = Duration::ZERO;
             }
@@ -254,11 +270,11 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_taken_over_brings_its_probe_and_is_released() {
+    fn a_partition_that_is_taken_over_brings_its_deputy_and_is_released() {
         let (table, steps, queue) = (Greylists::default(), default_steps(), queue());
         let all = [0, 1].map(|n| (SERVER, &queue, GroupId::partition(n)));
         let waits = all.map(|it| table.refused(it, Duration::ZERO, &steps, monotonic()));
-        assert_eq!(waits, [Some(steps[0]); 2]);
+        assert_eq!(waits, [Some(steps[0]), Some(DEPUTY_AGE)]);
         for (mail, releases) in [(all[0], 1), (all[0], 0), (all[1], 1)] {
             table.accepted(mail, steps[0]);
             assert_eq!(table.releases.lock().drain().count(), releases);

@@ -11,7 +11,9 @@ const THROTTLED: &str = "451 4.7.1 Too many messages, slow down";
 /// first three attempts. `None` stands for `retry-after`.
 async fn waits(reply: &'static str, settings: &str) -> Vec<Option<u64>> {
     let sink = Sink::start(Behaviour { rcpt: vec![("", reply)], ..Behaviour::default() }).await;
-    let site = Harness::start(&domain("x.example", &sink, settings));
+    // The wait for an idle connection to close would add to the message's age.
+    let settings = format!("{settings}\n max-msg-per-connection 1");
+    let site = Harness::start(&domain("x.example", &sink, &settings));
     let (locator, mut waits) = (site.queue.submit(Message::default()), Vec::new());
     for attempt in 0..3 {
         let due = |state: &testing::State| Some(state.reports.get(attempt)?.results[0].next_due);

@@ -34,7 +34,7 @@ pub(super) const TABLE: &[Directive] = &[
             "When to retry greylisted mail, counted from its first attempt. One message for each \
              server is retried at these times, and the others follow once it is accepted. Convoy \
              learns the server's delay, and then skips the times that are too early for it. As \
-             long as retry-after begins with its default, the same applies to a 450 or 451 whose \
+             long as retry-after begins with its default, the same applies to a 4xx reply whose \
              cause is unknown. A retry is never later than retry-after would make it. With an \
              empty string, only retry-after applies. The default is not used if \
              retry-recipients-after is set.",

@@ -22,7 +22,7 @@ pub(super) const TABLE: &[Directive] = &[
         .example("webhook-ca-file /etc/convoy/webhook-ca.pem")
         .doc(
             "PEM file with the CA certificates that verify the endpoints of mtactl webhook, in \
-             place of the system's CAs. It must exist on every node.",
+             place of the system's CAs.",
         ),
     Directive::new("webhook-max-backlog", GLOBAL, EVENTS)
         .default("10000000")

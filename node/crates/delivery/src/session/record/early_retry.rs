@@ -23,29 +23,23 @@ pub(super) fn apply(
     let shared = &session.shared;
     let server = || path.destination_ip.parse::<IpAddr>().ok();
     let is_backoff = || shared.backoff.is_backoff(&session.queue, &session.settings);
+    let greylists = &shared.schedule.greylists;
+    let mail = |server, kind| ((server, kind), &session.queue, loaded.stored.locator.group);
     for (i, verdict) in verdicts {
-        let (greylists, queue) = (&shared.schedule.greylists, &session.queue);
         match (verdict.outcome.class, verdict.probed_as(&session.settings)) {
             // A server refuses an unknown user only after the greylisting.
             (Class::Delivered | Class::Bounced, _) if !verdict.outcome.reply.is_empty() => {
                 if let Some((kind, age)) = last_deferral(session, loaded, *i)
                     && let Some(server) = server()
                 {
-                    greylists.accepted(((server, kind), queue, loaded.stored.locator.group), age);
+                    greylists.accepted(mail(server, kind), age);
                 }
             }
             (Class::Deferred, _) if is_backoff() => {}
             (_, Some(kind)) => {
                 let steps = &session.settings.retry_after_greylisting;
                 let age = last_deferral(session, loaded, *i).map(|it| it.1).unwrap_or_default();
-                let refused = |it| {
-                    greylists.refused(
-                        ((it, kind), queue, loaded.stored.locator.group),
-                        age,
-                        steps,
-                        monotonic(),
-                    )
-                };
+                let refused = |it| greylists.refused(mail(it, kind), age, steps, monotonic());
                 verdict.early_retry = server().and_then(refused);
             }
             (Class::Deferred, None)
