@@ -3,7 +3,7 @@
 //! Templates can take more than the request shows; `template::memory` accounts for that.
 
 use convoy_config::text::decode_message;
-use memchr::memchr2;
+use memchr::memchr;
 
 /// Maximum number of JSON values in a request. An object counts as several.
 const MAX_VALUES: usize = 2_000_000;
@@ -31,10 +31,10 @@ impl Marks {
                 b',' | b'[' => marks.items += 1,
                 b'{' => marks.objects += 1,
                 b'"' => loop {
-                    let Some(at) = memchr2(b'"', b'\\', json) else { return marks };
-                    let is_end = json[at] == b'"';
-                    json = json.get(at + if is_end { 1 } else { 2 }..).unwrap_or_default();
-                    if is_end {
+                    let Some(at) = memchr(b'"', json) else { return marks };
+                    let escapes = json[..at].iter().rev().take_while(|it| **it == b'\\').count();
+                    json = &json[at + 1..];
+                    if escapes.is_multiple_of(2) {
                         break;
                     }
                 },

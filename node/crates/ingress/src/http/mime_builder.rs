@@ -83,13 +83,14 @@ pub(super) fn build_message(
     Ok(text)
 }
 
-fn check_lines(text: &[u8]) -> Result<(), ApiError> {
-    let mut start = 0;
-    let mut ends = memchr::memchr_iter(b'\n', text).chain([text.len()]);
-    if ends.any(|end| end - std::mem::replace(&mut start, end + 1) > MAX_LINE_BYTES + "\r".len()) {
-        return Err(ApiError::invalid(format!(
-            "a header field contains a word of over {MAX_LINE_BYTES} bytes"
-        )));
+fn check_lines(mut text: &[u8]) -> Result<(), ApiError> {
+    while let Some(longest) = text.get(..MAX_LINE_BYTES + "\r\n".len()) {
+        let Some(end) = memchr::memrchr(b'\n', longest) else {
+            return Err(ApiError::invalid(format!(
+                "a header field contains a word of over {MAX_LINE_BYTES} bytes"
+            )));
+        };
+        text = &text[end + 1..];
     }
     Ok(())
 }

@@ -6,7 +6,8 @@
 //! Here the breaks coincide again a few lines after the value.
 
 use mail_builder::mime::MimePart;
-use memchr::memchr2_iter;
+
+use crate::pickup::lines::has_pair;
 
 /// A shorter text gives a message that the store does not share.
 pub(super) const MIN_TEXT_BYTES: usize = 4096;
@@ -45,7 +46,8 @@ pub(super) fn text_part<'a>(media_type: &'a str, text: &'a str) -> MimePart<'a> 
 
 /// Whether `text` has a NUL or a CR without LF, which only an encoded part may have (RFC 2045 2.8).
 pub(super) fn has_binary_bytes(text: &[u8]) -> bool {
-    memchr2_iter(0, b'\r', text).any(|at| !text[at..].starts_with(b"\r\n"))
+    matches!(text.last(), Some(0 | b'\r'))
+        || has_pair(text, |byte, next| (byte == 0) | (byte == b'\r') & (next != b'\n'))
 }
 
 fn quoted_printable<'a>(media_type: &'a str, text: &str) -> MimePart<'a> {

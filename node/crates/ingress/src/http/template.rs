@@ -111,7 +111,7 @@ impl Templates {
         text: &str,
         kind: TextKind,
     ) -> Result<Option<TemplateName>, ApiError> {
-        let tags = text.matches("{{").count();
+        let tags = memchr::memmem::find_iter(text.as_bytes(), "{{").count();
         if tags == 0 {
             return Ok(None);
         }
