@@ -32,6 +32,7 @@ use crate::admission::{Admission, ByteLease};
 use crate::deps::{IngressDeps, StartManagementRequest};
 use crate::filter::{Chain, FilterServers, ScanDeps, Scanned};
 use crate::metrics::Counters;
+use crate::orders::Sessions;
 use crate::policy::auth::{AuthFailures, CertificateUsers, Logins};
 use crate::policy::sender_checks::{CheckResults, SenderChecks};
 use crate::replies::busy;
@@ -120,8 +121,7 @@ pub(crate) struct IngressContext {
     pub(crate) management: OnceLock<StartManagementRequest>,
     pub(crate) commit_timeouts: CommitTimeouts,
     connections: AtomicU64,
-    /// Incremented each time a configuration is applied.
-    generation: AtomicU64,
+    pub(crate) sessions: Sessions,
     /// Held while pickup files are being imported.
     pub(crate) picking_up: tokio::sync::Mutex<()>,
 }
@@ -210,7 +210,7 @@ impl IngressContext {
             management: OnceLock::new(),
             commit_timeouts: patience,
             connections: AtomicU64::new(0),
-            generation: AtomicU64::new(0),
+            sessions: Sessions::default(),
             picking_up: tokio::sync::Mutex::default(),
         }
     }
@@ -265,17 +265,6 @@ impl IngressContext {
             overloaded: full || self.inbox.pressure() != Pressure::Normal,
             handshakes_exhausted: self.admission.are_handshakes_exhausted(),
         }
-    }
-
-    /// The configuration generation: a counter that is incremented each time a new configuration
-    /// has been fully applied.
-    pub(crate) fn generation(&self) -> u64 {
-        self.generation.load(Ordering::Acquire)
-    }
-
-    /// Advances the generation, once listeners and certificates match the new configuration.
-    pub(crate) fn reconfigured(&self) {
-        self.generation.fetch_add(1, Ordering::Release);
     }
 
     /// Composes and admits a message as its filters decide. Returns `None` if it is already stored.

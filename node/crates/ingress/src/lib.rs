@@ -11,7 +11,7 @@
 //! 2. What channels share: `mail_merge`, `accepted`, `tls_handshake` and `proxy_protocol`.
 //! 3. `context`, the shared state and the path to the queue, and its `deps`.
 //! 4. `submission`, which composes a message, then `filter`, `policy`, `admission` and `tenants`.
-//! 5. `vmta`, `qualify`, `replies` and `metrics`.
+//! 5. `vmta`, `qualify`, `replies`, `orders` and `metrics`.
 
 mod accepted;
 mod address_watch;
@@ -22,6 +22,7 @@ pub mod filter;
 mod http;
 mod mail_merge;
 mod metrics;
+mod orders;
 mod pickup;
 mod policy;
 mod preview;
@@ -79,6 +80,7 @@ pub use self::http::grpc::{
 };
 use self::http::grpc::{GrpcEndpoint, party_of_key};
 pub use self::metrics::{Counters, IngressStats};
+use self::orders::Order;
 use self::policy::auth::CertificateUsers;
 use self::smtp::listener::{self, Listener, Stop};
 pub use self::submission::dedup::{DedupPeers, DedupStatus, DedupUpdate};
@@ -260,7 +262,7 @@ impl Ingress {
             }
         }
         self.shared.certificate_users.store(Arc::new(users));
-        self.shared.reconfigured();
+        self.shared.sessions.tell_all(Order::Reconfigure);
         Ok(())
     }
 
@@ -421,13 +423,8 @@ impl Ingress {
     /// Ends the hold that `start_on_hold` began. Waiting clients are greeted, or get `421` if
     /// `declining` is set.
     pub fn end_hold(&self, declining: bool) {
-        self.phase.send_if_modified(|phase| {
-            let is_held = *phase == Phase::OnHold;
-            if is_held {
-                *phase = if declining { Phase::Declining } else { Phase::Running };
-            }
-            is_held
-        });
+        let next = if declining { Phase::Declining } else { Phase::Running };
+        self.change_phase(|phase| phase == Phase::OnHold, next);
     }
 
     /// Whether the hold that `start_on_hold` began is still in effect, so that new clients must
@@ -446,15 +443,23 @@ impl Ingress {
     /// Stops or resumes accepting mail. While `declining` is set, new connections get `421` and
     /// open ones are closed after their current transaction. Listeners stay open.
     pub fn decline(&self, declining: bool) {
+        let next = if declining { Phase::Declining } else { Phase::Running };
+        self.change_phase(|phase| matches!(phase, Phase::Running | Phase::Declining), next);
+    }
+
+    /// Enters the phase `next` if the current one allows it, and tells the connections.
+    fn change_phase(&self, allows: fn(Phase) -> bool, next: Phase) {
         self.phase.send_if_modified(|phase| {
-            let next = match (*phase, declining) {
-                (Phase::Running, true) => Phase::Declining,
-                (Phase::Declining, false) => Phase::Running,
-                (other, _) => other,
-            };
-            let changed = *phase != next;
-            *phase = next;
-            changed
+            let changes = allows(*phase) && *phase != next;
+            if changes {
+                *phase = next;
+                self.shared.sessions.tell_all(match next {
+                    Phase::Running => Order::Resume,
+                    Phase::OnHold | Phase::Declining | Phase::Draining => Order::Drain,
+                    Phase::Ending => Order::Close,
+                });
+            }
+            changes
         });
     }
 
@@ -506,14 +511,13 @@ impl Ingress {
     /// after `grace` are closed.
     pub async fn drain(&self, grace: Duration) {
         self.close_listeners();
-        // Sending fails only if there is no receiver, which means that no connection is open.
-        let _ = self.phase.send(Phase::Draining);
+        self.change_phase(|_| true, Phase::Draining);
         let idle = async {
             self.wait_for_no_connections().await;
             drop(self.shared.picking_up.lock().await);
         };
         if tokio::time::timeout(grace, idle).await.is_err() {
-            let _ = self.phase.send(Phase::Ending);
+            self.change_phase(|_| true, Phase::Ending);
             let open = self.shared.counters.figures().connections;
             info!("closing {open} connections that did not finish within the grace period");
         }
@@ -560,6 +564,12 @@ impl Ingress {
         );
         let turn = usize::from(bound.address.port()) % self.arbiters.len();
         Listener::start_in_arbiter(&self.arbiters[turn], |_| listener)
+    }
+}
+
+impl Drop for Ingress {
+    fn drop(&mut self) {
+        self.shared.sessions.tell_all(Order::Close);
     }
 }
 

@@ -1,7 +1,9 @@
 //! An inbound SMTP connection: the socket, TLS, and the loop that drives the server state machine.
 //!
-//! This module owns the buffers and timers and contains no SMTP logic.
+//! This module owns the buffers and timers and contains no SMTP logic. The session runs in the
+//! context of its `actor`.
 
+mod actor;
 mod login;
 mod memory;
 mod slot;
@@ -12,6 +14,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,18 +33,18 @@ use rustls::HandshakeKind;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
 use tokio::time::sleep_until;
 use tokio_rustls::server::TlsStream;
 use tracing::info;
 
+use self::actor::{ConnectionActor, Orders};
 use self::stream::{ClientStream, Socket};
 use crate::accepted::{AcceptedConnection, ListenerState};
 use crate::address_watch::{AddressEvent, AddressWatch, FIRST_MESSAGE_WAIT};
 use crate::admission::ByteLease;
 use crate::admission::bytes::Class;
 use crate::admission::connections::ConnectionSlot;
-use crate::context::{IngressContext, Phase, Unconfirmed};
+use crate::context::{IngressContext, Unconfirmed};
 use crate::filter::TlsNames;
 use crate::policy::auth::{self, StoredUser};
 use crate::policy::relay::RelayRules;
@@ -91,8 +94,6 @@ enum Step {
 
 struct Connection {
     shared: Arc<IngressContext>,
-    /// The generation number of `config`, used to detect reloads.
-    generation: u64,
     config: Arc<Config>,
     listener: Arc<ListenerState>,
     current_listener: Arc<ArcSwap<ListenerState>>,
@@ -107,7 +108,7 @@ struct Connection {
     server: Server,
     /// The replicated user that the client has logged in as.
     stored_user: Option<StoredUser>,
-    phase: watch::Receiver<Phase>,
+    orders: Rc<Orders>,
     /// Whether the session is to end, because the node or its address is leaving.
     is_winding_down: bool,
     /// When the session last began to wait for input.
@@ -124,8 +125,19 @@ struct Connection {
     sent_bytes: u64,
 }
 
+/// Starts the actor of a connection on this thread.
+pub(crate) fn start(shared: Arc<IngressContext>, accepted: AcceptedConnection) {
+    ConnectionActor::start_with(Arc::clone(&shared), |number, orders| {
+        serve(shared, accepted, (number, orders))
+    });
+}
+
 /// Serves a client until the connection ends.
-pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnection) {
+async fn serve(
+    shared: Arc<IngressContext>,
+    accepted: AcceptedConnection,
+    actor: (u64, Rc<Orders>),
+) {
     let AcceptedConnection { stream, ends, listener: _, current_listener: place, slot } = accepted;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     // Replies are short and the client waits for them, so disable Nagle's algorithm. If this fails
@@ -134,7 +146,7 @@ pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnect
     let Ok(local) = stream.local_addr() else { return };
     let address = AddressWatch::new(&shared, local.ip());
     let has_spoken = has_early_input(&stream);
-    let mut connection = Connection::new(shared, place, ends, address, Arc::clone(&slot));
+    let mut connection = Connection::new(shared, place, ends, address, Arc::clone(&slot), actor);
     let log = connection.server.settings().log_connections;
     let number = connection.number;
     let Endpoints { client, local, proxy, .. } = ends;
@@ -183,17 +195,15 @@ impl Connection {
         ends: Endpoints,
         address: AddressWatch,
         slot: Arc<ConnectionSlot>,
+        (number, orders): (u64, Rc<Orders>),
     ) -> Self {
         let Endpoints { client, client_port, local, proxy: _ } = ends;
-        // Read the generation before the configuration, so that a reload between the two reads is
-        // detected later.
-        let generation = shared.generation();
         let (config, listener) = (shared.config.load_full(), place.load_full());
         let setup = setup(&shared, &config, &listener, client);
         let mut server = Server::new(monotonic(), setup);
         server.set_password_forms(shared.logins.password_forms(&config));
         Self {
-            number: shared.next_connection(),
+            number,
             client,
             client_port,
             local,
@@ -202,7 +212,7 @@ impl Connection {
             slot,
             server: server.with_gate(shared.clone()),
             stored_user: None,
-            phase: shared.phase.clone(),
+            orders,
             is_winding_down: false,
             idle_since: None,
             timer: LazyTimer::default(),
@@ -214,7 +224,6 @@ impl Connection {
             received_bytes: 0,
             sent_bytes: 0,
             shared,
-            generation,
             config,
             listener,
             current_listener: place,
@@ -259,7 +268,7 @@ impl Connection {
     }
 
     fn update_winding_down(&mut self) {
-        self.is_winding_down = *self.phase.borrow() != Phase::Running || self.address.is_leaving();
+        self.is_winding_down = self.orders.drains.get() || self.address.is_leaving();
         self.server.set_winding_down(self.is_winding_down);
     }
 
@@ -378,9 +387,12 @@ impl Connection {
         Ok(Step::Continue)
     }
 
-    /// Waits for input, the timeout, the loss of the slot, a move of the local address, or a
-    /// shutdown of the node.
+    /// Waits for input, the timeout, the loss of the slot, a move of the local address, or an
+    /// order.
     async fn wait<S: ClientStream>(&mut self, stream: &mut S) -> Step {
+        if self.orders.closes.get() {
+            return Step::End(SessionEnd::Lost);
+        }
         let is_busy = self.update_slot();
         self.slot.expect_input();
         let room = MAX_BUFFERED_BYTES - self.input.len();
@@ -421,13 +433,7 @@ impl Connection {
                 AddressEvent::Leaving => self.update_winding_down(),
                 AddressEvent::Lost => return Step::End(SessionEnd::Lost),
             },
-            changed = self.phase.changed() => {
-                let phase = *self.phase.borrow_and_update();
-                if changed.is_err() || phase == Phase::Ending {
-                    return Step::End(SessionEnd::Lost);
-                }
-                self.update_winding_down();
-            }
+            () = self.orders.changed.notified() => self.update_winding_down(),
         }
         self.slot.received_input();
         Step::Continue
@@ -574,9 +580,8 @@ impl Connection {
     /// connection that kept its old configuration could accept mail for a virtual MTA that no
     /// longer exists, and that mail would bounce.
     fn apply_reload(&mut self) {
-        let generation = self.shared.generation();
         if !self.server.is_between_messages()
-            || (generation == self.generation && !self.has_user_changed())
+            || !(self.orders.reconfigures.take() || self.has_user_changed())
         {
             return;
         }
@@ -594,7 +599,7 @@ impl Connection {
         };
         self.server.renew(setup(&self.shared, &config, &listener, self.client), identify);
         self.stored_user = renewed.and_then(|login| login.stored);
-        (self.generation, self.config, self.listener) = (generation, config, listener);
+        (self.config, self.listener) = (config, listener);
     }
 }
 

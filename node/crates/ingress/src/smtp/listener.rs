@@ -1,7 +1,7 @@
 //! A listener: an actor that accepts connections on one socket and hands them to the arbiters.
 //!
 //! It owns the accept loop and the round-robin choice of arbiter. It handles [`Stop`] and sends no
-//! messages; each connection runs as its own task.
+//! messages; it starts an actor for each SMTP connection, and a task for each HTTP connection.
 
 mod entrance;
 
@@ -203,11 +203,9 @@ impl Acceptor {
 }
 
 fn serve_on(arbiter: &ArbiterHandle, shared: Arc<IngressContext>, accepted: AcceptedConnection) {
-    let serve = move || {
-        match accepted.listener.protocol {
-            ListenerProtocol::Smtp => actix_rt::spawn(connection::serve(shared, accepted)),
-            ListenerProtocol::Http => actix_rt::spawn(http::serve(shared, accepted)),
-        };
+    let serve = move || match accepted.listener.protocol {
+        ListenerProtocol::Smtp => connection::start(shared, accepted),
+        ListenerProtocol::Http => drop(actix_rt::spawn(http::serve(shared, accepted))),
     };
     if !arbiter.spawn_fn(serve) {
         warn!("a connection thread has exited, dropped a connection");
