@@ -15,7 +15,7 @@ const CREATE_EXAMPLES: &str = "Examples:
   mtactl tenant create acme --max-msg-rate 100/s,50000/d --max-queued-bytes 10G
 
 A name has up to 64 lower-case letters, digits, '.', '_' and '-'. Without options, the tenant has no
-limits, and may use all domains and virtual MTAs.";
+limits, and may use the domains and virtual MTAs that no other tenant has.";
 
 const UPDATE_EXAMPLES: &str = "Examples:
   mtactl tenant update acme --weight 20

@@ -37,7 +37,7 @@ const RESUME_EXAMPLES: &str = "Examples:
   mtactl resume queue 'yahoo.com/*'
   mtactl resume queue '*/customer1'
 
-A bare domain, as in `resume queue yahoo.com`, resumes only mail without a virtual MTA. If the
+A bare domain, as in `resume queue yahoo.com`, stands for all of that domain's queues. If the
 queues were paused by a wider pattern, the command prints that pattern and changes nothing.";
 
 const MODE_EXAMPLES: &str = "Examples:

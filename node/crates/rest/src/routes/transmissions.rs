@@ -137,7 +137,7 @@ struct TransmissionOptions {
     click_tracking: Option<bool>,
     /// Ignored, with a warning.
     inline_css: Option<bool>,
-    /// Ignored, with a warning.
+    /// `true` is refused.
     sandbox: Option<bool>,
 }
 
