@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 pub use self::status::{GroupStatus, MemberStatus, Status};
 use crate::client::submit;
 use crate::disk::SmallDisk;
-use crate::node::{Launch, Node, json, mtactl_as, program};
+use crate::node::{Launch, Node, eventually, json, mtactl_as, program};
 use crate::proxy::{LinkConditions, Proxy};
 use crate::shim::{Control, Shim};
 use crate::throttle::Throttle;
@@ -174,7 +174,9 @@ impl Cluster {
         if !self.plan.clustered {
             return Ok(());
         }
-        self.mtactl_any(&["cluster", "balance"]).await?;
+        // With more than three nodes, a preferred leader may still be receiving its replica.
+        let balance = async || self.mtactl_any(&["cluster", "balance"]).await.ok();
+        eventually("a balancing of the leaders", balance).await?;
         let end = Instant::now() + HEALTH_TIMEOUT;
         loop {
             let status = self.status().await?;
