@@ -27,7 +27,7 @@ pub(super) const TABLE: &[Directive] = &[
         .example("retry-after-dns-error 1m")
         .doc("How long the queue waits after the domain's DNS records could not be looked up."),
     Directive::new("retry-after-greylisting", DOMAIN, TIMES)
-        .default("3s,15s,30s,45s,1m,80s,100s,2m,150s,3m,210s,4m,5m,6m,7m,8m,10m")
+        .default("3s,18s,36s,1m,90s,2m,150s,3m,4m,5m,6m,450s,9m,10m")
         .since("convoy 0.6")
         .example("retry-after-greylisting 1m,5m")
         .doc(
