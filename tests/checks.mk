@@ -6,6 +6,12 @@ TEST_BUILD := --workspace --features convoy-node/next-format
 .PHONY: build-tests
 build-tests: setup-build
 	$(PROGRESS) cargo build $(TEST_BUILD) --all-targets $(CARGO_ARGS)
+	@$(RECORD_TIMES)
+
+RECORD_TIMES = [ ! -e .git ] || python3 tests/source_times.py record $(CARGO_TARGET_DIR)
+.PHONY: reuse-build
+reuse-build: setup-build ## let a new clone reuse the crates that the last test build or make lint has compiled
+	python3 tests/source_times.py restore $(CARGO_TARGET_DIR)
 
 # The scripts of release 0.1.0 are not linted.
 RELEASED_SCRIPTS := deploy/container/convoy-% deploy/debian/post% deploy/kubernetes/found.sh \
@@ -18,11 +24,13 @@ lint: setup-lint check-scripts check-search ## run the formatter's check and the
 	cargo fmt --all -- --check
 	$(VENV)/bin/codespell
 	$(VENV)/bin/ruff check --quiet --no-cache
-	$(VENV)/bin/mypy --strict --no-error-summary --cache-dir $(CACHE)/mypy tests/containers
+	$(VENV)/bin/mypy --strict --no-error-summary --cache-dir $(CACHE)/mypy tests/containers \
+	  tests/source_times.py
 	$(VENV)/bin/mypy --strict --no-error-summary --cache-dir $(CACHE)/mypy-site \
 	  --python-executable $(MKDOCS)/bin/python deploy/site
 	shellcheck $(SHELL_SCRIPTS)
 	$(PROGRESS) cargo clippy --quiet $(TEST_BUILD) --all-targets -- -D warnings
+	@$(RECORD_TIMES)
 	$(TOOLS)/bin/cargo-deny --log-level error check bans licenses sources
 
 .PHONY: advisories

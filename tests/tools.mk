@@ -49,7 +49,7 @@ HARAKA_DKIM_VERSION := 2.0.1
 HARAKA := $(PEERS)/haraka-$(HARAKA_VERSION)-dkim-$(HARAKA_DKIM_VERSION)
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
-BUILD_PACKAGES := build-essential libclang-dev xz-utils
+BUILD_PACKAGES := build-essential libclang-dev xz-utils python3
 CHECK_PACKAGES := valgrind openssl python3 python3-venv python3-yaml bsdextrautils procps curl \
   iproute2 util-linux protobuf-compiler git
 TEST_PACKAGES := $(CHECK_PACKAGES) swaks libnet-ssleay-perl libdigest-hmac-perl postfix opendkim rspamd \

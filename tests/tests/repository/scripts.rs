@@ -1,4 +1,5 @@
-//! Tests of the scripts behind `make check-staged` and `make quick`, in a small repository.
+//! Tests of the scripts behind `make check-staged`, `make quick` and `make reuse-build`, in a small
+//! repository.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -91,5 +92,29 @@ fn a_changed_file_selects_its_crate() -> Result<()> {
         assert_eq!(repository.shell(CHANGED)?.trim_end(), expected, "{change}");
     }
     ensure!(!repository.try_shell(&format!("{CHANGED}-unknown"))?.status.success());
+    Ok(())
+}
+
+#[test]
+fn a_new_clone_compiles_only_the_crates_that_may_differ_from_the_last_build() -> Result<()> {
+    const NOTE: &str = r#"note() { python3 "$SCRIPTS/source_times.py" $1 "$CARGO_TARGET_DIR"; }"#;
+    let repository = Repository::new()?;
+    for (before, in_clone, expected) in [
+        ("true", "true", ""),
+        ("true", "echo >> one/src/lib.rs", "one"),
+        ("echo >> one/src/lib.rs && cargo build --offline", "true", "inner one"),
+    ] {
+        let clone = TempDir::new()?;
+        let clone = clone.path().display();
+        let built = repository.shell(&format!(
+            "{NOTE}; touch one/src/lib.rs one/inner/src/lib.rs && cargo build --offline \
+             && sleep 0.1 && note record && {before} && git clone . '{clone}' && cd '{clone}' \
+             && {in_clone} && note restore && cargo build --offline --color never 2>&1"
+        ))?;
+        let compiled = built.lines().filter_map(|line| line.trim().strip_prefix("Compiling "));
+        let mut names: Vec<_> = compiled.filter_map(|rest| rest.split(' ').next()).collect();
+        names.sort_unstable();
+        assert_eq!(names.join(" "), expected, "{before}; {in_clone}");
+    }
     Ok(())
 }
