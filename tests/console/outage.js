@@ -23,7 +23,8 @@ async function openPagesReportEachFailure() {
   await request("kill", "2");
   await overview.locator(".health.critical .nodes li.critical").waitFor();
   await other.locator("#health-banner .critical").waitFor();
-  await overview.locator("h2", { hasText: /have taken over.*nothing is lost.*Another failure/ }).waitFor();
+  const headline = /have taken over.*nothing is lost.*Another failure/;
+  await overview.locator("h2", { hasText: headline }).waitFor();
   assert.match(await other.title(), /^⚠ Critical/);
   await screenshot(overview, "dead-node");
   await screenshot(other, "dead-node-banner");
