@@ -316,7 +316,7 @@ impl Cluster {
     /// Fails if no join token is issued or the node does not become ready.
     pub async fn rejoin(&mut self, number: u8) -> Result<()> {
         let issue = async || self.mtactl_any(&["cluster", "token"]).await.ok();
-        let token = crate::node::eventually("a join token", issue).await?;
+        let token = eventually("a join token", issue).await?;
         let contact = self.member(self.running().context("no node is running")?).peer.to_string();
         self.restart_with(number, &["--join", &contact, "--token", token.trim()]).await?;
         self.learn_id(number).await
