@@ -58,6 +58,8 @@ struct Submitter<'a> {
 /// The first of the workload's sizes is that of the HTML, and the second that of an attachment.
 pub(super) async fn ways(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let directory = node_directory(stage)?.to_owned();
+    // The node does this only at its first scan.
+    std::fs::create_dir_all(directory.join("pickup"))?;
     let created = mtactl(&directory, &["apikey", "create", "bench", "--scope", "send"]).await?;
     let key = created.split_whitespace().find(|it| it.starts_with("cvy_")).context("no key")?;
     let rng = &mut StdRng::seed_from_u64(stage.bench.seed.into());
