@@ -1,7 +1,7 @@
 //! Sends a campaign and transactional mail to a seeded model of the Internet, and compares the
 //! arrival times with the best possible ones.
 //!
-//! The sender is Convoy with the settings of `mtad init`, or Postfix with its defaults. A [`Trial`]
+//! The sender is Convoy or Postfix, each with its own built-in defaults for delivery. A [`Trial`]
 //! uses fixed addresses and the names of real providers, so it runs only in a simulation or in
 //! namespaces of its own.
 
@@ -127,8 +127,8 @@ impl Trial {
     }
 }
 
-/// Starts nodes with the settings of `mtad init` and these further lines. The harness's address is
-/// their name server, and may relay.
+/// Starts nodes as `mtad init` installs them, but with the built-in defaults for delivery, and with
+/// these further lines. The harness's address is their name server, and may relay.
 pub(crate) async fn start_convoy(
     mtad: &Path,
     nodes: u8,
@@ -137,8 +137,10 @@ pub(crate) async fn start_convoy(
     lines: &str,
 ) -> Result<Cluster> {
     let (settings, host) = (init_settings(mtad, directory).await?, network.host());
+    let (before, rest) = settings.split_once("<domain *>").context("no <domain *>")?;
+    let (_, after) = rest.split_once("</domain>").context("no </domain>")?;
     let shared = format!(
-        "{settings}name-server {host}\n\
+        "{before}{after}name-server {host}\n\
          smtp-server-tls-certificate {init}/tls-certificate.pem\n\
          smtp-server-tls-key {init}/tls-key.pem\n\
          <source {host}>\n require-auth no\n always-allow-relaying yes\n</source>\n{lines}\n",
