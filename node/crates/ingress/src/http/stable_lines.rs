@@ -6,8 +6,9 @@
 //! Here the breaks coincide again a few lines after the value.
 
 use mail_builder::mime::MimePart;
+use wide::u8x16;
 
-use crate::pickup::lines::has_pair;
+use crate::pickup::lines::{CR, LF, has_pair};
 
 /// A shorter text gives a message that the store does not share.
 pub(super) const MIN_TEXT_BYTES: usize = 4096;
@@ -46,8 +47,7 @@ pub(super) fn text_part<'a>(media_type: &'a str, text: &'a str) -> MimePart<'a> 
 
 /// Whether `text` has a NUL or a CR without LF, which only an encoded part may have (RFC 2045 2.8).
 pub(super) fn has_binary_bytes(text: &[u8]) -> bool {
-    matches!(text.last(), Some(0 | b'\r'))
-        || has_pair(text, |byte, next| (byte == 0) | (byte == b'\r') & (next != b'\n'))
+    has_pair(text, |byte, next| byte.simd_eq(u8x16::ZERO) | (byte.simd_eq(CR) & !next.simd_eq(LF)))
 }
 
 fn quoted_printable<'a>(media_type: &'a str, text: &str) -> MimePart<'a> {
