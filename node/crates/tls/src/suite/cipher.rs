@@ -107,7 +107,7 @@ pub fn select_tls13(text: Option<&str>) -> Result<Selection, CipherError> {
             let known = openssl_names::TLS13.iter().map(|row| row.name);
             notes.push(CipherWarning::Unknown {
                 word: word.to_owned(),
-                nearest: atom::nearest(word, known),
+                nearest: atom::nearest(word, known, notes.len()),
             });
         }
     }

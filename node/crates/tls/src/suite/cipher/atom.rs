@@ -92,7 +92,13 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 pub(super) fn nearest(
     word: &str,
     known: impl Iterator<Item = &'static str>,
+    earlier_warnings: usize,
 ) -> Option<&'static str> {
+    /// The search is slow, so only the first warnings of a list get a suggestion.
+    const MAX_SUGGESTIONS: usize = 100;
+    if earlier_warnings >= MAX_SUGGESTIONS {
+        return None;
+    }
     let lower = word.to_ascii_lowercase();
     known
         // A much shorter name cannot reach the likeness below, and a long word is slow to compare.

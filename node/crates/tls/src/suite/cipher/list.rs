@@ -145,7 +145,7 @@ impl List {
             }
             rest = tail;
             let Some(atom) = atom::find(word) else {
-                let nearest = atom::nearest(word, atom::names());
+                let nearest = atom::nearest(word, atom::names(), self.notes.len());
                 self.notes.push(CipherWarning::Unknown { word: word.to_owned(), nearest });
                 return Some((None, rest));
             };
